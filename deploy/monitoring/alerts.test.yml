@@ -499,6 +499,45 @@ tests:
         exp_samples:
           - {labels: '{alertname="ClinchQuiet"}', value: 1}
 
+  - name: one workflow fails, the first failure of a new type comes before its first scrape, and steps are repeated
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x60}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x60}
+      - {series: 'clinch_actor_failures_total{cluster="shop", instance="a", type="order", kind="workflow"}', values: 0x19 1x40}
+      - {series: 'clinch_actor_failures_total{cluster="shop", instance="a", type="cart", kind="start"}', values: _x20 1x40}
+      - {series: 'clinch_actor_failures_total{cluster="shop", instance="a", type="order", kind="step"}', values: 0+1x60}
+      - {series: 'clinch_actor_failures_total{cluster="shop", instance="a", type="order", kind="call"}', values: 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 19m
+        exp_samples: []
+      - expr: &failing group by (alertname, type, kind) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="ClinchActorsFail", type="order", kind="workflow"}', value: 1}
+          - {labels: '{alertname="ClinchActorsFail", type="cart", kind="start"}', value: 1}
+      - expr: *failing
+        eval_time: 40m
+        exp_samples: []
+
+  - name: one turn is long and a backlog is short, and later an actor hangs again and again while sends to it wait
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x60}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x60}
+      - {series: 'clinch_actor_stuck_turns{cluster="shop", instance="a", type="meter"}', values: 0x4 1 0x24 1x30}
+      - {series: 'clinch_sends_oldest_age_seconds{cluster="shop", instance="a", type="meter"}', values: 0+60x8 0x20 0+60x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples: []
+      - expr: *fired
+        eval_time: 50m
+        exp_samples:
+          - {labels: '{alertname="ClinchActorsStuck"}', value: 1}
+          - {labels: '{alertname="ClinchSendsLate"}', value: 1}
+
   - name: sends wait during a short roll-back, and later one fails
     interval: 1m
     input_series:
@@ -524,6 +563,7 @@ tests:
       - {series: 'clinch_disk_free_bytes{cluster="shop", instance="a"}', values: 50x20 10x20}
       - {series: 'clinch_node_problem{cluster="shop", instance="a", kind="disk_stalled"}', values: 0x5 1 0x25 1x10}
       - {series: 'clinch_storage_repairs_total{cluster="shop", instance="a"}', values: 0x35 1x5}
+      - {series: 'clinch_log_lines_dropped_total{cluster="shop", instance="a", kind="audit"}', values: 0x35 1x5}
     promql_expr_test:
       - expr: *fired
         eval_time: 25m
@@ -533,4 +573,5 @@ tests:
         exp_samples:
           - {labels: '{alertname="ClinchDiskFilling", instance="a"}', value: 1}
           - {labels: '{alertname="ClinchNodeUnhealthy", instance="a"}', value: 1}
+          - {labels: '{alertname="ClinchLogLinesDropped", instance="a"}', value: 1}
           - {labels: '{alertname="ClinchStoreDamaged", instance="a"}', value: 1}

@@ -132,6 +132,14 @@ groups:
           summary: "{{ $labels.instance }} has the problem {{ $labels.kind }}."
           runbook: docs/guide/runbook.md#clinchnodeunhealthy
 
+      - alert: ClinchLogLinesDropped
+        expr: increase(clinch_log_lines_dropped_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has dropped {{ $labels.kind }} lines of its log."
+          runbook: docs/guide/runbook.md#clinchloglinesdropped
+
       - alert: ClinchStoreDamaged
         expr: clinch_storage_repairs_total > 0
         labels:
@@ -190,6 +198,38 @@ groups:
         annotations:
           summary: The cluster is being restored, or is restored and not resumed. Its schedules and workflows wait.
           runbook: docs/guide/runbook.md#clinchquiet
+
+      # A series that appears with its first failure has no increase, so the second line looks for those.
+      - alert: ClinchActorsFail
+        expr: |
+          sum by (cluster, type, kind) (
+            increase(clinch_actor_failures_total{kind!="step"}[15m]) > 0
+            or (clinch_actor_failures_total{kind!="step"} > 0 unless clinch_actor_failures_total offset 15m)
+          )
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Actors of the type {{ $labels.type }} have had failures of the kind {{ $labels.kind }} in the last 15 minutes.'
+          runbook: docs/guide/runbook.md#clinchactorsfail
+
+      # The gauge is 0 for a while after each timeout of a turn that hangs again and again.
+      - alert: ClinchActorsStuck
+        expr: max by (cluster, type) (max_over_time(clinch_actor_stuck_turns[1m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Actors of the type {{ $labels.type }} have turns that run for more than 10 seconds."
+          runbook: docs/guide/runbook.md#clinchactorsstuck
+
+      - alert: ClinchSendsLate
+        expr: max by (cluster, type) (clinch_sends_oldest_age_seconds) > 300
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The oldest send to {{ $labels.type }} has waited for {{ $value | humanizeDuration }}."
+          runbook: docs/guide/runbook.md#clinchsendslate
 
       - alert: ClinchSendsUndelivered
         expr: sum by (cluster, status, target, action, cause) (clinch_sends_undelivered) > 0

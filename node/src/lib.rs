@@ -136,7 +136,7 @@ pub use clinch_actor::__private;
 
 /// The imports that most actors need: `use clinch::prelude::*`.
 pub mod prelude {
-    pub use clinch_actor::{Actor, Conn, Ctx, Error, Event, Flow, Registry, Result};
+    pub use clinch_actor::{Actor, ActorKey, Conn, Ctx, Error, Event, Flow, Registry, Result};
     pub use clinch_client::Cluster;
 
     pub use crate::{NodeConfig, RunNode};

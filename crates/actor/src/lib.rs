@@ -16,6 +16,8 @@ mod error;
 mod handle;
 mod raw_http;
 pub mod stored;
+pub mod trace;
+pub mod trouble;
 mod workflow;
 
 #[doc(hidden)]
@@ -41,9 +43,7 @@ pub use context::queue::{LEASE_DEFAULT, Message, MessageId, Queue, QueueHandle, 
 pub use context::region::Region;
 pub use context::schedules::Schedules;
 pub use context::timing::{CRON_MAX, EVERY_MIN, MissedTick, Timing};
-pub use context::turn::{
-    Host, Origin, ReadState, SPANS, Spawn, Turn, TurnInit, UpdateState, derived_request,
-};
+pub use context::turn::{Host, Origin, ReadState, Spawn, Turn, TurnInit, UpdateState, derived_request};
 #[cfg(feature = "sql")]
 pub use database::Sql;
 pub use define::actor::{

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use clinch_actor::trouble::Troubles;
 use clinch_actor::{Caller, Registry};
 use clinch_seams::{NodeRng, Tasks};
 use clinch_storage::GroupReader;
@@ -53,6 +54,8 @@ pub struct Context {
     pub asked: mpsc::Sender<Asked>,
     /// Tells the watchdog which turn runs on the shard's thread.
     pub thread: ShardThread,
+    /// Gets the failures and the stuck turns.
+    pub troubles: Troubles,
     /// Notes turns that end this process.
     pub crash_notes: CrashNotes,
     /// Returns what this node knows of the regions.
@@ -69,8 +72,6 @@ pub struct Context {
     pub memory: Arc<dyn crate::memory::Memory>,
     /// Returns the replicas of the shard.
     pub replicas: Box<dyn Fn() -> Replicas + Send + Sync>,
-    /// Makes a span part of the trace that the headers of a request name.
-    pub continue_trace: fn(&tracing::Span, &[(String, String)]),
     /// The number of the next turn. Begins at 1.
     pub turns: AtomicU64,
 }

@@ -22,7 +22,7 @@
 //! | `recovery` | what changes in a shard that has lost its last writes |
 //! | `images` | export and import of one actor |
 //! | `crashes` | turns that end or block the process |
-//! | `diagnostics` | turn log, warnings, wake failures |
+//! | `diagnostics` | turn log, running turns, warnings, wake failures |
 //! | `overview` | counters of calls and actors, for the inspector |
 //! | `find` | searches through the committed states |
 //! | `stored` | pages of stored actors, for the check of a new build |
@@ -60,7 +60,7 @@ pub use calls::reply::{HttpSeat, RemoteCaller, ReplyTo};
 pub use calls::stale::{StaleRead, max_age};
 pub use connections::events::{EventBatch, EventHub, EventStream};
 pub use context::{Context, KnownRegions, Replicas};
-pub use crashes::notes::CrashNotes;
+pub use crashes::notes::{CrashNotes, with_running_turn};
 pub use crashes::signal_handler::listen as listen_for_crashes;
 pub use crashes::watchdog::{ShardThread, Watchdog};
 pub use regions::copies::{

@@ -498,7 +498,9 @@ impl<M: DeserializeOwned> Queue<M> {
             Ok(body) => Ok(Some(message.with(body))),
             Err(error) => {
                 let (actor, queue) = (self.turn.actor.id, &message.queue);
-                tracing::error!(%actor, queue, id = %message.id, %error, "a queue message does not fit its type; it is kept");
+                if self.turn.may_log(queue) {
+                    tracing::error!(%actor, queue, id = %message.id, %error, "a queue message does not fit its type; it is kept");
+                }
                 message.retry(MISFIT_PAUSE).await?;
                 Ok(None)
             }

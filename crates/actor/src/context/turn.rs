@@ -17,6 +17,8 @@ use tokio::time::Instant;
 use super::causes::Causes;
 use super::effects::EFFECTS_MAX;
 use crate::database::{PageStore, PagesOut};
+use crate::trace::TurnSpans;
+use crate::trouble::{Awaited, Troubles};
 use crate::{
     ActionKind, ActorMeta, BoxFuture, Caller, ConnOp, ConnSeat, Effects, Error, EventOut, FireInfo, Life,
     QueueOp, Visit,
@@ -152,9 +154,9 @@ pub trait Host: Send + Sync + 'static {
     fn pages(&self) -> Option<&dyn PageStore> {
         None
     }
-    /// Adds a span to the trace described by the headers of a request, if they describe one.
-    fn continue_trace(&self, span: &tracing::Span, headers: &[(String, String)]) {
-        let _unused = (span, headers);
+    /// Where failures are reported, if the node has such a place.
+    fn troubles(&self) -> Option<&Troubles> {
+        None
     }
     /// Application data by its type.
     fn data(&self, type_id: TypeId) -> Option<Arc<dyn Any + Send + Sync>>;
@@ -179,9 +181,6 @@ pub trait Host: Send + Sync + 'static {
         f: UpdateState,
     ) -> BoxFuture<'static, Result<Box<dyn Any + Send>, Error>>;
 }
-
-/// The tracing target of the spans of actor code.
-pub const SPANS: &str = "clinch::turn";
 
 /// The request id of a turn without a call of its own. The same parts give the same id on every node.
 pub fn derived_request(parts: &[&[u8]]) -> RequestId {
@@ -245,6 +244,8 @@ pub struct Turn {
     pub fire: Option<FireInfo>,
     /// Wall time at the start of the turn.
     pub now: WallMs,
+    /// Where the turn is in a trace.
+    pub spans: TurnSpans,
     visit: OnceLock<Box<Visit>>,
     payload: OnceLock<Bytes>,
     arguments: AtomicUsize,
@@ -276,6 +277,7 @@ struct Ledger {
     /// The number of the attempt, if the turn is that of a workflow's step.
     attempt: Option<u64>,
     causes: Option<Box<Causes>>,
+    awaited: Option<Box<Awaited>>,
 }
 
 /// One recorded effect.
@@ -353,6 +355,7 @@ impl Turn {
             life,
             fire,
             now,
+            spans: TurnSpans::default(),
             visit: OnceLock::new(),
             payload: OnceLock::new(),
             arguments: AtomicUsize::new(0),
@@ -364,6 +367,10 @@ impl Turn {
 
     pub(super) fn causes<T>(&self, work: impl FnOnce(&mut Causes) -> T) -> T {
         work(self.ledger.lock().causes.get_or_insert_default())
+    }
+
+    pub(crate) fn awaited<T>(&self, work: impl FnOnce(&mut Option<Box<Awaited>>) -> T) -> T {
+        work(&mut self.ledger.lock().awaited)
     }
 
     pub(super) fn own_cause(&self) -> Option<RequestId> {
@@ -424,6 +431,7 @@ impl Turn {
             fire: None,
         });
         turn.ledger.lock().attempt = Some(attempt);
+        turn.spans.continue_from(&self.spans);
         turn
     }
 
@@ -594,35 +602,6 @@ impl Turn {
             request = %self.request,
             shard = %self.actor.shard,
         )
-    }
-
-    /// The span of one piece of actor code in this turn, for profiling and tracing. It is only created if a subscriber
-    /// is interested in its target.
-    pub(crate) fn code_span(&self, code: &str) -> tracing::Span {
-        use tracing::field::Empty;
-        let visit = self.visit();
-        let span = tracing::debug_span!(
-            target: SPANS,
-            "turn",
-            otel.name = %format_args!("{}.{code}", self.actor.name),
-            otel.kind = if visit.is_some() { "server" } else { "internal" },
-            otel.status_code = Empty,
-            error.type = Empty,
-            actor.id = %self.actor.id,
-            actor.name = %self.actor.name,
-            actor.key = %self.actor.key,
-            code,
-            request = %self.request,
-            shard = %self.actor.shard,
-            epoch = %self.host.epoch(),
-            node = %self.host.node(),
-        );
-        if !span.is_disabled()
-            && let Some(visit) = visit
-        {
-            self.host.continue_trace(&span, visit.headers());
-        }
-        span
     }
 
     /// Whether this is background work itself, not an update that the work makes.

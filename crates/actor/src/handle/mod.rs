@@ -503,7 +503,13 @@ impl<R> Call<R> {
         }
         let op = keyed::wrap(op, idempotency_key.as_deref());
         let cause = turn.cause_of_send(&target, &op)?;
-        turn.record(Effect::Send(SendOut { target, op, cause }))
+        let trace = turn.spans.for_links();
+        turn.record(Effect::Send(SendOut {
+            target,
+            op,
+            cause,
+            trace,
+        }))
     }
 
     /// Runs the action on this same actor after `delay`, exactly once, also after a restart or a move. With an idempotency
@@ -685,6 +691,7 @@ impl<R> Call<R> {
         match (self.outgoing(), turn) {
             (Ok((caller, call)), Some(turn)) => {
                 let is_lasting = call.idempotency_key.is_none() && call.op != CallOp::Resolve;
+                let name = crate::trouble::Awaited::name_of(&call);
                 let answer = carry(&*caller, call);
                 Box::pin(async move {
                     // Otherwise its retries could reach an actor of a namespace that was set back meanwhile.
@@ -698,6 +705,7 @@ impl<R> Call<R> {
                                 Err(clinch_types::CallError::Perhaps { reason }.into())
                             })
                     };
+                    let answer = turn.awaiting(name, answer);
                     if is_lasting {
                         turn.lasting(answer).await
                     } else {
@@ -727,6 +735,7 @@ impl<R> Call<R> {
             call.idempotency_key = crate::workflow::call_keys::of_call(&turn, &call);
         }
         turn.add_cause(&mut call)?;
+        call.trace = turn.spans.for_calls();
         if let Some(deadline) = turn.deadline {
             let left = deadline.saturating_duration_since(tokio::time::Instant::now());
             call.timeout = Some(call.timeout.map_or(left, |timeout| timeout.min(left)));

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tower_service::Service;
 
 use crate::define::actor::RequestFn;
+use crate::trouble::Kind;
 use crate::{Actor, Body, BodySender, BoxError, Ctx, Error, Spawn, Turn};
 
 /// Maximum pause of a streamed response after its actor was asked to stop. A response without such pauses has
@@ -113,10 +114,7 @@ async fn pump(turn: Arc<Turn>, mut body: Body, to: BodySender) {
     let lost = turn.life.lost().clone();
     let flow = async {
         while let Some(piece) = in_time(turn.life.stop(), body.next()).await? {
-            let mut piece = piece.map_err(|error| {
-                let cause = error.internal_cause();
-                tracing::warn!(actor = %turn.actor.id, %error, ?cause, "a streamed answer failed");
-            })?;
+            let mut piece = piece.map_err(|error| turn.report(Kind::Call, "streamed answer", &error))?;
             while !piece.is_empty() {
                 let next = piece.split_to(piece.len().min(limits::HTTP_PIECE_MAX));
                 turn.host.settled(&turn).await.map_err(drop)?;

@@ -19,6 +19,7 @@ use super::run::{Change, Receipt, Run, Wait};
 use super::runs::Slot;
 use crate::context::ctx::downcast;
 use crate::context::turn::Effect;
+use crate::trouble;
 use crate::{Error, Kv, LifeTask, StateArc, Turn, UpdateState};
 
 /// How far ahead the schedule of a waiting run is at most. Code without the workflow may have received its message meanwhile.
@@ -105,8 +106,7 @@ impl Driver {
                 Err(Halt::Parked(_)) => true,
                 Err(Halt::Failed(error)) => {
                     if error.reaction() == Reaction::Final {
-                        let (actor, workflow) = (self.turn.actor.id, &*self.workflow.run);
-                        tracing::error!(%actor, workflow, %error, "a workflow cannot continue; it is tried again");
+                        self.turn.report(trouble::Kind::Step, &self.workflow.run, &error);
                     }
                     tokio::time::sleep(ERROR_PAUSE).await;
                     continue;
@@ -164,7 +164,8 @@ impl Driver {
             return ended.map(|()| false);
         };
         if Head::read(&self.turn, name)?.is_some_and(|now| now.parked.as_ref() != Some(&why)) {
-            tracing::error!(actor = %self.turn.actor.id, why, "a workflow is parked");
+            let error = Error::new(super::GROUP, "parked", why.clone());
+            self.turn.report(trouble::Kind::Parked, name, &error);
             self.change_head(&head, |head| head.parked = Some(why)).await?;
         }
         Ok(true)
@@ -196,9 +197,7 @@ impl Driver {
                         .await;
                 }
                 Err(error) => {
-                    if error.internal_cause().is_some() {
-                        tracing::error!(actor = %self.turn.actor.id, workflow = name, %error, "a workflow has failed");
-                    }
+                    self.turn.report(trouble::Kind::Workflow, name, &error);
                     Failure::of(&error)
                 }
             }

@@ -129,9 +129,10 @@ impl Operation {
                     (error, may_repeat || self.record.kind == Kind::Undo)
                 }
             };
-            let (actor, step, attempt) = (turn.actor.id, shown(&self.path), self.record.count);
+            let attempt = self.record.count;
             if error.group() != group::USER || may_repeat {
-                tracing::warn!(%actor, workflow = &*self.run.workflow, step, attempt, may_repeat, %error, "a step has failed");
+                let step = format!("{}/{}", self.run.workflow, shown(&self.path));
+                turn.report(crate::trouble::Kind::Step, &step, &error);
             }
             self.record.error = Some(Failure::of(&error));
             if may_repeat {
@@ -328,7 +329,9 @@ impl Operation {
         }
         for stored in found.misfits {
             let (actor, queue, id) = (turn.actor.id, &stored.queue, stored.id);
-            tracing::error!(%actor, queue, %id, "a workflow has skipped a message that does not fit its type; it is kept");
+            if turn.may_log(queue) {
+                tracing::error!(%actor, queue, %id, "a workflow has skipped a message that does not fit its type; it is kept");
+            }
         }
         self.try_commit(change).await?;
         self.record = record;

@@ -8,7 +8,8 @@ use clinch_transport::{RefusalCode, TransportError};
 use clinch_types::keyed::Idempotency;
 use clinch_types::wire::RefusalReason;
 use clinch_types::{
-    ActorError, CallError, CallReply, CallResponse, NodeId, Outcome, ShardId, code, group, planted,
+    ActorError, CallError, CallReply, CallResponse, NodeId, Outcome, ShardId, Target, code, group, hosted,
+    planted,
 };
 
 use super::owners::KnownOwners;
@@ -124,6 +125,24 @@ pub(crate) fn of_shard(error: CallError, shard: ShardId, may_be_known: bool) -> 
         other => return other,
     };
     CallError::Unavailable { shard, reason }
+}
+
+/// The error of a call that is given up with an unknown outcome. `unanswered` has its actor and the node, if that had the call until its time was up.
+pub(crate) fn unknown(reason: &str, shard: ShardId, unanswered: Option<(&Target, NodeId)>) -> CallError {
+    let Some((target, node)) = unanswered else {
+        let reason = format!("shard {shard}: {reason}");
+        return CallError::Perhaps { reason };
+    };
+    let actor = match target {
+        Target::Id(id) => id.to_string(),
+        Target::Key {
+            namespace, name, key, ..
+        } => format!("{namespace}/{}/{key}", hosted::shown_name(name)),
+    };
+    let reason = format!(
+        "actor {actor} has not answered in time (shard {shard} on node {node}). `clinch actors inspect` shows what it does"
+    );
+    CallError::Perhaps { reason }
 }
 
 /// The error of a call. `perhaps` is why an earlier attempt may have been executed. Only the owner of the actor knows whether it was, so

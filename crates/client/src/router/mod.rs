@@ -39,7 +39,7 @@ use crate::metric_names::CALL_RETRIES;
 use crate::session::{Sessions, Ticket};
 use call::Patience;
 pub use call::{LocalShards, RoutedCall, RouterConfig};
-use failure::{Attempt, Failure, NOT_SUPPORTED, after, failure_in, of_shard};
+use failure::{Attempt, Failure, NOT_SUPPORTED, after, failure_in, of_shard, unknown};
 pub use find::{FindCursor, FindStep};
 use ordering::{CallOrder, Place, Waited};
 use owners::KnownOwners;
@@ -334,6 +334,8 @@ impl Router {
             let follows_hint = hint.is_some() && !tried.is_multiple_of(3);
             let pause_now = if follows_hint { Duration::ZERO } else { pause };
             let mut is_late = Instant::now() + pause_now >= deadline;
+            // The owner had the call until its time was up, so the actor is the first suspect.
+            let mut is_unanswered = matches!(error, CallError::Perhaps { .. }) && Instant::now() >= deadline;
             if !is_late && !pause_now.is_zero() {
                 Box::pin(tokio::time::sleep(pause_now)).await;
                 pause = (pause * 2).min(self.inner.config.pause_max);
@@ -343,7 +345,7 @@ impl Router {
             }
             let error = match self.long_missing(shard, silent, &mut missing) {
                 Some(reason) => {
-                    is_late = true;
+                    (is_late, is_unanswered) = (true, false);
                     perhaps = perhaps.map(|before| format!("{before}; {reason}"));
                     CallError::Unavailable { shard, reason }
                 }
@@ -351,9 +353,8 @@ impl Router {
             };
             if is_late || (silent.is_some() && to.successor(&self.inner.known).is_some()) {
                 // The error of the node may not say which replicas are missing.
-                return CallResponse::failed(perhaps.map_or(error, |reason| CallError::Perhaps {
-                    reason: format!("shard {shard}: {reason}"),
-                }));
+                let asked = to.target.zip(node).filter(|_| is_unanswered);
+                return CallResponse::failed(perhaps.map_or(error, |reason| unknown(&reason, shard, asked)));
             }
         }
     }

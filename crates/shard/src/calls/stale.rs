@@ -12,6 +12,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use clinch_actor::trace::Source;
 use clinch_actor::{ActionKind, ActorMeta, ActorType, Durability, Life, Origin, Turn, TurnInit};
 use clinch_types::{
     ActorId, CallError, CallMeta, CallOp, CallReply, CallRequest, Consistency, Epoch, Target, Version, codec,
@@ -19,6 +20,8 @@ use clinch_types::{
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::crashes::notes::{Unnoted, unnoted};
+use crate::crashes::signal_handler;
 use crate::durable::pages;
 use crate::runtime::host::ShardHost;
 use crate::runtime::results::answer_of;
@@ -122,7 +125,8 @@ impl StaleRead {
     fn attempt(self, left: usize) {
         let limit = self.found.actor_type.options().action_timeout;
         let turn = self.turn();
-        let id = turn.actor.id;
+        let caller = clinch_types::TraceContext::from_bytes(self.request.trace);
+        turn.spans.set_source(caller.map(Source::Parent));
         let CallOp::Action { args, .. } = &self.request.op else {
             return self.ask_owner();
         };
@@ -141,29 +145,29 @@ impl StaleRead {
             let pooled = sql_turns::Pooled {
                 context: self.context.clone(),
                 pool,
-                turn,
+                turn: turn.clone(),
                 future,
                 deadline: Instant::now() + limit,
                 end: move |outcome| {
-                    let outcome = answer_of(&self.context, id, self.request.id, outcome, limit);
+                    let outcome = answer_of(&self.context, &turn, outcome, limit);
                     self.end(outcome, left);
                 },
             };
             return pooled.run();
         }
-        match poll_now(future) {
+        match signal_handler::with(&Unnoted(&turn), || poll_now(future)) {
             Ok(outcome) => {
-                let outcome = answer_of(&self.context, id, self.request.id, outcome, limit);
+                let outcome = answer_of(&self.context, &turn, outcome, limit);
                 self.end(outcome, left);
             }
             Err(future) => {
                 let tasks = self.context.tasks.clone();
                 spawn(
                     &tasks,
-                    future,
+                    unnoted(turn.clone(), future),
                     Instant::now() + limit,
                     move |outcome| async move {
-                        let outcome = answer_of(&self.context, id, self.request.id, outcome, limit);
+                        let outcome = answer_of(&self.context, &turn, outcome, limit);
                         self.end(outcome, left);
                     },
                 );

@@ -115,7 +115,33 @@ pub(crate) async fn with_crash_report<T>(
     std::future::poll_fn(|context| signal_handler::with(&reporter, || future.as_mut().poll(context))).await
 }
 
+/// Looks at the turn whose code runs on this thread, if there is one.
+pub fn with_running_turn<T>(look: impl FnOnce(&Turn) -> T) -> Option<T> {
+    signal_handler::running(|reporter| look(reporter.turn()))
+}
+
+/// Code that no other owner repeats, so its crash needs no note. The log still learns its turn.
+pub(crate) struct Unnoted<'a>(pub(crate) &'a Turn);
+
+/// As [`with_crash_report`], for [`Unnoted`] code.
+pub(crate) async fn unnoted<T>(turn: Arc<Turn>, mut future: BoxFuture<'static, T>) -> T {
+    std::future::poll_fn(|context| signal_handler::with(&Unnoted(&turn), || future.as_mut().poll(context)))
+        .await
+}
+
+impl CrashReporter for Unnoted<'_> {
+    fn turn(&self) -> &Turn {
+        self.0
+    }
+
+    fn report(&self) {}
+}
+
 impl CrashReporter for RunningTurn<'_> {
+    fn turn(&self) -> &Turn {
+        self.turn
+    }
+
     fn report(&self) {
         // This thread does nothing but report crashes, so it may block.
         let is_noted = self.notes.runtime.block_on(self.notes.note(self.turn, true));

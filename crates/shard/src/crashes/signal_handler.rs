@@ -35,6 +35,8 @@ const FAULTS: [libc::c_int; 5] = [
 pub(crate) trait CrashReporter: Sync {
     /// Reports it. Runs on a different thread than the code that crashed.
     fn report(&self);
+    /// The turn that the code belongs to.
+    fn turn(&self) -> &clinch_actor::Turn;
 }
 
 thread_local! {
@@ -59,6 +61,13 @@ pub(crate) fn with<T>(reporter: &dyn CrashReporter, run: impl FnOnce() -> T) -> 
     }
     let _restore = Restore(RUNNING.replace(ptr::from_ref(&reporter).cast()));
     run()
+}
+
+/// Looks at the code that runs on this thread, inside [`with`].
+pub(crate) fn running<T>(look: impl FnOnce(&dyn CrashReporter) -> T) -> Option<T> {
+    // SAFETY: it is null, or points into a call of `with` on this thread that has not returned.
+    let reporter = unsafe { RUNNING.get().cast::<&dyn CrashReporter>().as_ref() };
+    reporter.map(|reporter| look(*reporter))
 }
 
 /// Installs the handlers for crashes, once in a process.

@@ -1,11 +1,13 @@
-//! What a shard notes for operators: its latest turns (`turn_log`), the load of its actors (`warnings`), failures to wake them
+//! What a shard notes for operators: its latest turns (`turn_log`), those that still run (`running`), the load of its actors (`warnings`), failures to wake them
 //! (`wake_failures`), and what its code cannot read of them (`misreads`).
 //!
 //! Invariant: nothing here changes what runs.
 //! Not here: answering questions about it (`shard::status`).
 
 pub(crate) mod display;
+pub(crate) mod hosted_starts;
 pub(crate) mod misreads;
+pub(crate) mod running;
 pub(crate) mod turn_log;
 mod wake_failures;
 pub(crate) mod warnings;
@@ -17,6 +19,7 @@ use clinch_types::ActorId;
 use tokio::time::Instant;
 
 use crate::diagnostics::misreads::Misreads;
+use crate::diagnostics::running::RunningTurns;
 use crate::diagnostics::turn_log::{Begun, Ending, TurnLog};
 use crate::diagnostics::wake_failures::WakeFailures;
 use crate::diagnostics::warnings::Usage;
@@ -28,6 +31,7 @@ use crate::{PendingCall, Running};
 #[derive(Debug)]
 pub(crate) struct Diagnostics {
     pub(crate) turns: TurnLog,
+    pub(crate) running: RunningTurns,
     pub(crate) usage: Usage,
     pub(crate) wake_failures: WakeFailures,
     pub(crate) misreads: Misreads,
@@ -38,6 +42,7 @@ impl Diagnostics {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
             turns: TurnLog::new(now),
+            running: RunningTurns::default(),
             usage: Usage::new(now),
             wake_failures: WakeFailures::default(),
             misreads: Misreads::default(),

@@ -3,10 +3,11 @@
 //!
 //! Invariant: the memory is limited, whatever names and errors the callers bring.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
-use clinch_types::{ActorError, ActorId};
+use clinch_types::{ActorError, ActorId, hosted};
 use tokio::time::Instant;
 
 use super::hot::{Hot, Load};
@@ -69,6 +70,17 @@ pub struct TypeCalls {
     pub latency: Vec<(u8, u64)>,
     /// The slowest call of about the last minute.
     pub slowest: Option<SlowCall>,
+}
+
+/// The calls of one type, for metrics.
+#[derive(Debug, Clone, Default)]
+pub struct TypeTotals {
+    /// The number of calls, with the failed ones.
+    pub calls: u64,
+    /// The number of failed calls.
+    pub errors: u64,
+    /// Their latencies.
+    pub latency: Histogram,
 }
 
 /// A slow call.
@@ -241,6 +253,20 @@ impl CallCounts {
     /// The calls of the last seconds.
     pub(crate) fn load(&mut self, now: Instant) -> Load {
         self.hot.load(now)
+    }
+
+    /// The calls so far, by the name that users know of their type.
+    pub fn totals(&self) -> BTreeMap<String, TypeTotals> {
+        let mut all = BTreeMap::<String, TypeTotals>::new();
+        for counts in &self.types {
+            let totals = all
+                .entry(hosted::shown_name(&counts.name).to_owned())
+                .or_default();
+            totals.calls += counts.calls;
+            totals.errors += counts.errors;
+            totals.latency.add(&counts.latency);
+        }
+        all
     }
 
     /// All that is counted so far.

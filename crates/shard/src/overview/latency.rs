@@ -9,12 +9,16 @@ const FIRST_BITS: u32 = 3;
 /// The last bucket ends at 134 s, and takes all longer latencies, too.
 const BUCKETS: usize = 97;
 
+/// The end of the first bucket that metrics have.
+const EXPORTED_FROM_US: u64 = 256;
+
+/// The number of latencies in each bucket, and their sum in microseconds.
 #[derive(Debug, Clone)]
-pub(super) struct Histogram([u64; BUCKETS]);
+pub struct Histogram([u64; BUCKETS], u64);
 
 impl Default for Histogram {
     fn default() -> Self {
-        Self([0; BUCKETS])
+        Self([0; BUCKETS], 0)
     }
 }
 
@@ -22,12 +26,35 @@ impl Histogram {
     pub(super) fn record(&mut self, took: Duration) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.0[bucket_of(micros)] += 1;
+        self.1 = self.1.wrapping_add(micros);
     }
 
     pub(super) fn add(&mut self, other: &Self) {
         for (count, more) in self.0.iter_mut().zip(other.0) {
             *count += more;
         }
+        self.1 = self.1.wrapping_add(other.1);
+    }
+
+    /// The number of latencies.
+    pub fn count(&self) -> u64 {
+        self.0.iter().sum()
+    }
+
+    /// The sum of the latencies.
+    pub fn sum(&self) -> Duration {
+        Duration::from_micros(self.1)
+    }
+
+    /// For each doubling of the latency, the number of those below it.
+    pub fn cumulative(&self) -> impl Iterator<Item = (Duration, u64)> {
+        let below = self.0[..BUCKETS - 1].iter().scan(0, |all, count| {
+            *all += count;
+            Some(*all)
+        });
+        let all = bucket_ends_us().zip(below);
+        all.filter(|(end, _)| end.is_power_of_two() && *end >= EXPORTED_FROM_US)
+            .map(|(end, count)| (Duration::from_micros(end), count))
     }
 
     /// The buckets that are not empty, each with its number.

@@ -16,9 +16,11 @@ use clinch_types::{Epoch, ShardId};
 
 pub use self::cannot_wake::CannotWake;
 pub(crate) use self::counts::Mark;
-pub use self::counts::{CallCounts, CallsReport, EndedCall, Failure, SlowCall, TYPES_MAX, TypeCalls};
+pub use self::counts::{
+    CallCounts, CallsReport, EndedCall, Failure, SlowCall, TYPES_MAX, TypeCalls, TypeTotals,
+};
 pub use self::hot::{HotActor, Load};
-pub use self::latency::bucket_ends_us;
+pub use self::latency::{Histogram, bucket_ends_us};
 pub use self::times::TurnTimes;
 
 /// A shard, as its owner reports it.

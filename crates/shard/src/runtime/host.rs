@@ -145,8 +145,8 @@ impl PageStore for ShardHost {
 }
 
 impl Host for ShardHost {
-    fn continue_trace(&self, span: &tracing::Span, headers: &[(String, String)]) {
-        (self.context.continue_trace)(span, headers);
+    fn troubles(&self) -> Option<&clinch_actor::trouble::Troubles> {
+        Some(&self.context.troubles)
     }
 
     fn now(&self) -> WallMs {

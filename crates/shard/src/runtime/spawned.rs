@@ -6,13 +6,15 @@
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
+use clinch_actor::trace::Source;
+use clinch_actor::trouble::Kind;
 use clinch_actor::{ActionKind, BoxFuture, Error, Life, Origin, Spawn, Turn, TurnInit};
 use clinch_types::RequestId;
 use futures_util::FutureExt;
 use tokio::time::Instant;
 
 use crate::Context;
-use crate::crashes::notes::with_crash_report;
+use crate::crashes::notes::{unnoted, with_crash_report};
 use crate::runtime::run::{panic_text, poll_measured};
 
 /// What background work other than a workflow is called in logs and in notes about crashes.
@@ -44,33 +46,36 @@ pub(crate) fn beside_turn(
 /// The turn of work that `parent` has spawned.
 pub(crate) fn turn_of(parent: &Turn, spawn: &Spawn) -> Arc<Turn> {
     let what = spawn.workflow.unwrap_or(BESIDE);
-    beside_turn(
+    let turn = beside_turn(
         what,
         parent.actor.clone(),
         parent.life.clone(),
         parent.host.clone(),
-    )
+    );
+    turn.spans.set_source(parent.spans.for_links().map(Source::Link));
+    turn
 }
 
 /// Starts spawned work.
 pub(crate) fn begin(context: &Arc<Context>, turn: &Turn, spawn: Spawn) {
     let turn = turn_of(turn, &spawn);
-    let reported = spawn.workflow.map(|_| turn.clone());
+    let (own, workflow) = (turn.clone(), spawn.workflow);
     let (life, id) = (turn.life.clone(), turn.actor.id);
     let work = poll_measured(context.thread.clone(), turn.clone(), async move {
         (spawn.start)(turn).await
     });
-    let mut work: BoxFuture<'static, _> = Box::pin(async move {
+    let work: BoxFuture<'static, _> = Box::pin(async move {
         work.await;
         Ok(())
     });
-    if let Some(turn) = reported {
-        work = Box::pin(with_crash_report(context.crash_notes.clone(), turn, work));
-    }
+    let work: BoxFuture<'static, _> = match workflow {
+        Some(_) => Box::pin(with_crash_report(context.crash_notes.clone(), own.clone(), work)),
+        None => Box::pin(unnoted(own.clone(), work)),
+    };
     run_beside(context, life, spawn.keep_awake, work, move |outcome| async move {
         match outcome {
             Some(Ok(())) => {}
-            Some(Err(error)) => tracing::error!(actor = %id, %error, "spawned work failed"),
+            Some(Err(error)) => own.report(Kind::Background, workflow.unwrap_or("spawn"), &error),
             None => {
                 tracing::warn!(
                     actor = %id,

@@ -90,7 +90,7 @@ impl SendsAdmin<'_> {
                 .pop()
             {
                 let id = id_in(&key)?;
-                page.sends.extend(self.visit((status, id), &value, query.change)?);
+                page.sends.extend(self.visit((status, id), &value, query)?);
                 (last, bytes) = (Some(key.to_vec()), bytes + ROW_COST + value.len());
                 if bytes >= PAGE_BYTES || query.change.is_some() && self.commit.full() {
                     page.cursor = Some(format!("{}.{id}", status.name()));
@@ -106,13 +106,15 @@ impl SendsAdmin<'_> {
         &mut self,
         (status, id): (SendStatus, SendId),
         value: &[u8],
-        change: Option<SendsChange>,
+        query: &SendsQuery,
     ) -> io::Result<Option<UndeliveredSend>> {
+        // Nothing is wrong with a send in a backlog, so it is dropped only by its id.
+        let (change, with_late) = (query.change, query.change.is_none() || query.id.is_some());
         let FailedRecord { at, error, mut send } = match status {
             SendStatus::Failed => codec::decode(value).map_err(io::Error::other)?,
             SendStatus::Waiting => {
                 let send = StoredSend::from_bytes(value).map_err(io::Error::other)?;
-                let Some((at, error)) = self.outbox.delay_of(id, &send) else {
+                let Some((at, error)) = self.outbox.delay_of(id, &send, with_late) else {
                     return Ok(None);
                 };
                 FailedRecord { at, error, send }

@@ -84,7 +84,9 @@ impl FailedSends {
         let op = op.transpose().map_err(io::Error::other)?;
         let [target, action, cause] = labels_of(&send.record, &error);
         if context.supports(Capability::FailedSends) {
-            tracing::warn!(send = %id, target, action, cause, error = error.message, "a send has failed; `clinch sends ls` shows it");
+            if context.troubles.may_log(&target, &action, "send") {
+                tracing::warn!(send = %id, target, action, cause, error = error.message, "a send has failed; `clinch sends ls` shows it");
+            }
             let record = codec::encode(&FailedRecord { at, error, send });
             commit.put_encoded(key_of(RecordKind::FailedSend, id), record, "a failed send");
             (self.next_walk, self.written) = (Instant::now(), self.written + 1);

@@ -1,7 +1,7 @@
 //! One-way sends between actors.
 //!
 //! The sender's shard delivers them (`outbox`, `stored`), limits their number (`backlog`), keeps those that fail for good (`failed`), and
-//! shows them to operators (`admin`, `gauges`). Sends of one queue share a call. The target's shard runs them in order
+//! shows them to operators (`admin`, `gauges`, `pending`). Sends of one queue share a call. The target's shard runs them in order
 //! (`incoming`), and says with its error whether a send waits (`refusals`).
 
 pub(crate) mod admin;
@@ -10,7 +10,9 @@ pub(crate) mod failed;
 mod gauges;
 pub(crate) mod incoming;
 pub(crate) mod outbox;
+mod pending;
 mod places;
 mod ready;
 pub(crate) mod refusals;
 pub(crate) mod stored;
+mod traces;

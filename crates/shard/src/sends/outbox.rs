@@ -23,8 +23,10 @@ use tokio_util::sync::CancellationToken;
 use super::backlog::Backlogs;
 use super::failed::{FailedSends, bounded};
 use super::gauges::{Counts, Gauges, Labels, labels_of};
+use super::pending::{First, Pending};
 use super::places::Places;
 use super::stored::{StoredSend, id_in, is_dismissal, own_queue, queue_to, session_of, with_own_key};
+use super::traces::SendTraces;
 use crate::calls::SETTLED;
 use crate::context::Ownership;
 use crate::store::commit::Commit;
@@ -49,6 +51,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 const EXPIRE: Duration = Duration::from_secs(23 * 3600);
 /// How often the record of a send gets the time at which it had surely not arrived.
 const RENEW: Duration = Duration::from_secs(3600);
+/// The age from which a send is listed as waiting, although no attempt has failed.
+const LATE: Duration = Duration::from_secs(10);
 /// Number of low bits in the number of a send that count within its turn.
 pub(crate) const TURN_BITS: u32 = 12;
 
@@ -59,6 +63,7 @@ pub(crate) type QueueId = (ActorId, u128);
 #[derive(Default)]
 struct Queue {
     numbers: VecDeque<u64>,
+    first: First,
     /// None of its sends had arrived at this time.
     unsent_at: WallMs,
     delay: Option<Box<Delay>>,
@@ -84,6 +89,7 @@ pub(crate) struct Outbox {
     pub(crate) backlogs: Backlogs,
     pub(super) failed: FailedSends,
     places: Places,
+    traces: SendTraces,
     /// Sends that have arrived and are still stored. Their deletion is not worth a round of its own.
     arrived: Vec<SendId>,
     /// Queues that pause after a failed attempt.
@@ -92,6 +98,7 @@ pub(crate) struct Outbox {
     resumed: Option<WallMs>,
     /// The sends that wait after an error, and when they were counted.
     waiting: (Gauges, Instant),
+    pending: Pending,
     /// Ends the attempts with the ownership. They could otherwise reach a namespace that was set back meanwhile.
     lost: CancellationToken,
 }
@@ -126,12 +133,14 @@ impl Drop for Outbox {
 impl Outbox {
     pub(crate) fn new(context: Arc<Context>, ownership: Ownership, resumed: Option<WallMs>) -> Self {
         Self {
+            pending: Pending::new(context.clone()),
             context,
             ownership,
             queues: BTreeMap::new(),
             backlogs: Backlogs::default(),
             failed: FailedSends::new(),
             places: Places::default(),
+            traces: SendTraces::default(),
             arrived: Vec::new(),
             paused: BTreeSet::new(),
             lost: CancellationToken::new(),
@@ -142,9 +151,14 @@ impl Outbox {
 
     fn add(&mut self, id: SendId, send: &StoredSend) {
         let queue = (id.source, send.queue(id.number));
-        let numbers = &mut self.queues.entry(queue).or_default().numbers;
+        let Queue { numbers, first, .. } = self.queues.entry(queue).or_default();
         numbers.push_back(id.number);
         if numbers.len() == 1 {
+            *first = First {
+                number: id.number,
+                at: send.record.at,
+                place: self.pending.place_of(&send.record.target),
+            };
             self.places.of(queue).push(queue);
         }
     }
@@ -200,7 +214,16 @@ impl Outbox {
         }
         let at = self.context.clock.wall();
         let mut numbers = Vec::with_capacity(sends.len());
-        for (index, SendOut { target, op, cause }) in sends.into_iter().enumerate() {
+        for (
+            index,
+            SendOut {
+                target,
+                op,
+                cause,
+                trace,
+            },
+        ) in sends.into_iter().enumerate()
+        {
             // The version grows with every turn that writes, across all owners. `OUTBOX_MAX` keeps the index below 2^12.
             let number = (version.0 << TURN_BITS) | index as u64;
             let op = match self.context.supports(Capability::IdempotencyKeys) {
@@ -219,6 +242,7 @@ impl Outbox {
                 send.set_namespace(SendId { source, number }, namespace);
             }
             send.write(commit, SendId { source, number });
+            self.traces.add(SendId { source, number }, trace);
             numbers.push(number);
         }
         self.leave_after(commit, source, numbers);
@@ -240,7 +264,10 @@ impl Outbox {
         for id in numbers.into_iter().map(|number| SendId { source, number }) {
             match StoredSend::read(commit, id) {
                 Some(send) => self.add(id, &send),
-                None => self.backlogs.remove(source, 1),
+                None => {
+                    self.backlogs.remove(source, 1);
+                    self.traces.forget(source, [id.number].into_iter());
+                }
             }
         }
     }
@@ -257,15 +284,26 @@ impl Outbox {
         }
     }
 
-    /// Since when and why a send waits.
-    pub(super) fn delay_of(&self, id: SendId, send: &StoredSend) -> Option<(WallMs, ActorError)> {
-        let delay = self
+    /// Since when and why a send waits. `with_late`: also if it is only [`LATE`].
+    pub(super) fn delay_of(
+        &self,
+        id: SendId,
+        send: &StoredSend,
+        with_late: bool,
+    ) -> Option<(WallMs, ActorError)> {
+        let queue = self
             .queues
             .get(&(id.source, send.queue(id.number)))
-            .filter(|queue| queue.numbers.front() <= Some(&id.number))?
-            .delay
-            .as_ref()?;
-        Some((delay.since, delay.error.clone()))
+            .filter(|queue| queue.numbers.front() <= Some(&id.number))?;
+        if let Some(delay) = &queue.delay {
+            return Some((delay.since, delay.error.clone()));
+        }
+        let since = send.record.at.max(self.resumed?);
+        (with_late && since.after(LATE) <= self.context.clock.wall()).then(|| {
+            let count = queue.numbers.len();
+            let message = format!("the target is slow or busy; it has a backlog of {count} from this sender");
+            (since, ActorError::new(group::ACTOR, code::NOT_READY, message))
+        })
     }
 
     /// Whether the call of `on_send_failed` for a send is under way, even if it was dropped.
@@ -292,6 +330,11 @@ impl Outbox {
             }
             gauges.set(counts);
             *counted = Instant::now();
+            let queues = self
+                .queues
+                .values()
+                .map(|queue| (queue.first, queue.numbers.len()));
+            self.pending.report(queues, self.resumed.unwrap_or(now), now);
         }
     }
 
@@ -314,8 +357,12 @@ impl Outbox {
             let Queue {
                 unsent_at,
                 has_inquired,
+                first,
                 ..
             } = self.queues.entry(queue).or_default();
+            if first.number != id.number {
+                (first.number, first.at) = (id.number, send.record.at);
+            }
             // A restored send has not been tried since its backup.
             let resumed = if planted!("restore-old-sends") {
                 WallMs(0)
@@ -394,6 +441,8 @@ impl Outbox {
         };
         let (target, send) = send.into_call(seq);
         let sent = 1 + sends.len();
+        let numbers = [seq].into_iter().chain(sends.iter().map(|send| send.number));
+        let trace = self.traces.of(first.source, numbers);
         // A single send stays an ordinary call, which all releases read.
         let (op, cause) = if sends.is_empty() {
             (send.op, send.cause)
@@ -408,6 +457,7 @@ impl Outbox {
             was_cut_off || !(self.context.regions)().are_several() || planted!("region-sends-share-places");
         let call = self.context.caller.call(OutgoingCall {
             cause,
+            trace,
             timeout: waits.then_some(TRY_MAX),
             // All earlier sends have arrived, or will not be sent again.
             request: Some(OwnRequest {
@@ -556,6 +606,8 @@ impl Outbox {
     pub(crate) fn advance(&mut self, id: QueueId, count: usize) {
         self.backlogs.remove(id.0, count);
         self.places.set_cut_off(id, false);
+        let numbers = self.queues.get(&id).into_iter().flat_map(|queue| &queue.numbers);
+        self.traces.forget(id.0, numbers.take(count).copied());
         match self.queues.get_mut(&id) {
             Some(queue) if queue.numbers.len() > count => {
                 queue.numbers.drain(..count);

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use clinch_actor::trace::Source;
 use clinch_actor::{ActorMeta, ActorType, Error};
 use clinch_types::{
     ActorError, ActorId, CallError, CallOp, CallRequest, CreateSpec, Key, RegionHint, SendBatch, Slot,
@@ -17,11 +18,19 @@ use super::repair::Repair;
 use super::{Prefetched, Shard};
 use crate::calls::Admission;
 use crate::calls::keyed::Arrived;
+use crate::diagnostics::running::WORKFLOW_RUNS;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::{PendingCall, ReplyTo, Work};
 
 /// The CBOR of an empty array.
 const NO_ARGS: &[u8] = &[0x80];
+
+/// Inspections that may wait beyond the limit of a queue. That of a stuck actor is often full.
+const INSPECTIONS_MAX: usize = 16;
+
+fn is_inspection(op: &CallOp) -> bool {
+    matches!(op, CallOp::Inspect) || matches!(op, CallOp::Action { name, .. } if name == WORKFLOW_RUNS)
+}
 
 fn no_action(actor_type: &str, action: &str) -> ActorError {
     let message = format!("actor type {actor_type} has no action {action:?}");
@@ -224,7 +233,7 @@ impl Shard {
     ) -> std::io::Result<()> {
         match target {
             Target::Id(id) => {
-                if !self.actors.contains(&id) && !self.wake_by_id(id, if_active)? {
+                if !self.actors.contains(&id) && !self.wake_by_id(id, if_active, call.source())? {
                     let error = self.missing(if_active, format!("there is no actor {id}"));
                     self.answer_after(self.commit.horizon(), call, Err(error.into()));
                     return Ok(());
@@ -238,7 +247,7 @@ impl Shard {
                 create,
             } => {
                 let hash = found.hash_of(&namespace, &name, &key);
-                if let Some(id) = self.find(hash, if_active)? {
+                if let Some(id) = self.find(hash, if_active, call.source())? {
                     if matches!(op, CallOp::Create) {
                         self.refuse_duplicate(id, &key, call);
                     } else {
@@ -313,18 +322,28 @@ impl Shard {
     }
 
     /// The awake actor with this key. Wakes it if it sleeps, unless `if_active` is set.
-    fn find(&mut self, hash: KeyHash, if_active: bool) -> std::io::Result<Option<ActorId>> {
+    fn find(
+        &mut self,
+        hash: KeyHash,
+        if_active: bool,
+        source: Option<Source>,
+    ) -> std::io::Result<Option<ActorId>> {
         if let Some(id) = self.actors.with_key(hash) {
             return Ok(Some(id));
         }
         match self.commit.id_of(hash)? {
-            Some(id) => Ok(self.wake_by_id(id, if_active)?.then_some(id)),
+            Some(id) => Ok(self.wake_by_id(id, if_active, source)?.then_some(id)),
             None => Ok(None),
         }
     }
 
     /// Loads an existing actor into memory. Returns `false` if there is no such actor, or if it sleeps and `if_active` is set.
-    pub(super) fn wake_by_id(&mut self, id: ActorId, if_active: bool) -> std::io::Result<bool> {
+    pub(super) fn wake_by_id(
+        &mut self,
+        id: ActorId,
+        if_active: bool,
+        source: Option<Source>,
+    ) -> std::io::Result<bool> {
         let Some(bytes) = self.commit.get(&keys::record(id))? else {
             return Ok(false);
         };
@@ -351,7 +370,7 @@ impl Shard {
         }
         match self.pauses.refusal(id) {
             Some(error) => self.actors.start_failed(id, error.into()),
-            None => self.wake(id, record)?,
+            None => self.wake(id, record, source)?,
         }
         Ok(true)
     }
@@ -380,7 +399,7 @@ impl Shard {
         call.created = true;
         self.moves.after_creation.extend(call.moves_to.map(|to| (id, to)));
         let input = spec.input.map(Bytes::from);
-        self.create_actor(meta, actor_type, input, call.cause());
+        self.create_actor(meta, actor_type, input, &call);
         self.enqueue_call(id, op, call);
     }
 
@@ -430,7 +449,11 @@ impl Shard {
             return self.repair_or_refuse(id, Repair::of_op(op), call, error);
         };
         call.mark = mark(&mut self.counts, id, &activation.meta.name, &op);
-        let limit = activation.actor_type.options().queue_max;
+        let mut limit = activation.actor_type.options().queue_max;
+        if call.mark.is_none() && is_inspection(&op) {
+            self.diagnostics.running.inspects(id);
+            limit += INSPECTIONS_MAX;
+        }
         if activation.busy.as_ref().is_some_and(|b| b.queue.len() >= limit) {
             let what = format!("the queue of actor {id}");
             return self.answer(

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use clinch_actor::trouble::{Kind, Who};
 use clinch_actor::{Error, Life, Spawn, Turn};
 use clinch_types::{ActorId, codec, limit};
 use tokio::sync::oneshot;
@@ -146,7 +147,7 @@ impl Shard {
         let exists = match cause {
             Cause::Schedule(schedule, due) => self.fire(id, schedule, due).map(|()| true),
             Cause::Mark if self.actors.contains(&id) => Ok(true),
-            Cause::Mark => self.wake_by_id(id, false),
+            Cause::Mark => self.wake_by_id(id, false, None),
         };
         match exists {
             Ok(true) => {}
@@ -259,7 +260,8 @@ impl Shard {
                     .saturating_mul(1 << activation.run_failures.min(16))
                     .min(RESTART_MAX);
                 activation.run_failures = activation.run_failures.saturating_add(1);
-                tracing::error!(actor = %id, %error, pause_ms = pause.as_millis() as u64, "a `run` hook failed; it is begun again");
+                let (who, troubles) = (Who::from(&*activation.meta), &self.context.troubles);
+                troubles.of_rust(&who, None, (Kind::Background, "run"), &error, "");
                 self.background.restarts.insert((Instant::now() + pause, id));
                 let now = self.context.clock.wall();
                 self.diagnostics.wake_failures.note(

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use clinch_actor::trouble::Kind;
 use clinch_actor::{
     Access, ActionKind, ActorType, BoxFuture, ConnSeat, Error, Frame, Origin, StateArc, Turn, Visit,
 };
@@ -21,6 +22,7 @@ use super::turns::TurnFor;
 use crate::connections::unknown;
 use crate::crashes::notes::short_name;
 use crate::runtime::hooks::in_time;
+use crate::runtime::results::failed;
 use crate::runtime::run::Exclusive;
 use crate::{Caller, Guarded, PendingCall, Running, Work};
 
@@ -107,6 +109,7 @@ impl Shard {
         };
         let turn = self.turn(id, init)?;
         turn.set_visit(visit);
+        turn.spans.set_source(call.source());
         Some(turn)
     }
 
@@ -381,7 +384,7 @@ impl Shard {
             Ok(()) => self.connections().subscribe(conn, event, true, call),
             Err(error) => {
                 let seq = self.actors.get(&id).map_or(0, |activation| activation.seen());
-                let error = self.explain(id, call.request, &error);
+                let error = failed(&self.context, &turn, Kind::Call, &error);
                 self.answer_after(seq, call, Err(error));
             }
         }
@@ -484,7 +487,7 @@ impl Shard {
             self.end_conn(id, call, conn);
             return Ok(());
         }
-        if !self.actors.contains(&id) && !self.wake_by_id(id, false)? {
+        if !self.actors.contains(&id) && !self.wake_by_id(id, false, None)? {
             self.end_conn(id, call, conn);
             return Ok(());
         }

@@ -10,12 +10,10 @@ use clinch_types::{ActorId, CallError, CallOp, CallReply, codec, hosted};
 use tokio::time::Instant;
 
 use super::Shard;
+use crate::diagnostics::running::WORKFLOW_RUNS;
 use crate::overview::{CallCounts, EndedCall, Mark, ShardReport, TypeActors};
 use crate::runtime::run::{Exclusive, Outcome};
 use crate::store::keys::{self, ActorRecord};
-
-/// The action with which the inspector reads the workflows of an actor.
-const WORKFLOW_RUNS: &str = "$workflowRuns";
 
 /// The mark of a call to an actor with this stored name. `None` unless it is an action, a queue message or a raw request.
 pub(super) fn mark(counts: &mut CallCounts, actor: ActorId, name: &str, op: &CallOp) -> Option<Mark> {

@@ -7,6 +7,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use clinch_actor::trouble::{Kind, is_failure};
 use clinch_actor::{Effects, Error, QueueOp, RunOutcome, Turn, UpdateState, Visit};
 use clinch_types::{ActorId, CallReply, Version, codec, fp, planted};
 use tokio::sync::oneshot;
@@ -17,7 +18,7 @@ use crate::crashes::notes::RunningTurn;
 use crate::crashes::signal_handler;
 use crate::durable::queues::check_settled;
 use crate::durable::schedules;
-use crate::runtime::results::check_output;
+use crate::runtime::results::{check_output, failed};
 use crate::runtime::run::panic_text;
 use crate::sends::refusals;
 use crate::space::Growth;
@@ -60,7 +61,7 @@ impl Shard {
             Err(error) => {
                 let noted = self.diagnostics.turns.last();
                 self.diagnostics.turns.failed(noted, error.group(), error.code());
-                return self.roll_back(id, running, refusals::of_turn(turn, error));
+                return self.roll_back(id, running, turn, refusals::of_turn(turn, error));
             }
         };
         let (wrote, move_to) = (self.commit.turns(), left.effects.move_to);
@@ -277,7 +278,7 @@ impl Shard {
             Err(error) => {
                 self.diagnostics.turns.failed(noted, error.group(), error.code());
                 let seq = self.actors.get(&id).map_or(0, |s| s.seen());
-                let error = self.explain(id, call.request, &refusals::of_turn(turn, error));
+                let error = failed(&self.context, turn, Kind::Call, &refusals::of_turn(turn, error));
                 self.answer_failed(id, seq, call, error);
             }
         }
@@ -466,7 +467,10 @@ impl Shard {
         let panicked = worked.is_err();
         let (state, result) = match worked {
             Ok((state, result)) => (Some(state), result),
-            Err(_) => (None, Err(Error::internal("an update of the state panicked"))),
+            Err(panic) => {
+                let cause = format!("an update of the state panicked: {}", panic_text(&*panic));
+                (None, Err(Error::internal(cause)))
+            }
         };
         if let Some(activation) = self.actors.get_mut(&id) {
             activation.state = state;
@@ -536,18 +540,18 @@ impl Shard {
     }
 
     /// Rolls a failed turn back: the state of the last executed turn is restored, and no effect is kept (G4).
-    pub(super) fn roll_back(&mut self, id: ActorId, running: Running, error: Error) {
+    pub(super) fn roll_back(&mut self, id: ActorId, running: Running, turn: &Turn, error: Error) {
         match running {
-            Running::Start { created } => self.start_failed(id, created, &error),
+            Running::Start { created } => self.start_failed(id, created, turn, &error),
             // The actor is destroyed even if `on_destroy` fails.
             Running::Destroy { call, output } => {
-                tracing::error!(actor = %id, %error, "on_destroy failed");
+                turn.report(Kind::Background, turn.what, &error);
                 self.erase(id, call, output);
             }
             Running::Disconnect { call, conn } => {
                 self.restore(id);
                 // The connection ends even if `on_disconnect` fails.
-                tracing::error!(actor = %id, %conn, cause = ?error.internal_cause(), %error, "on_disconnect failed");
+                turn.report(Kind::Background, turn.what, &error);
                 self.end_conn(id, call, conn);
             }
             Running::Action { call }
@@ -562,7 +566,7 @@ impl Shard {
                     true => self.outbox.backlogs.with_awaited(id, error),
                     false => error,
                 };
-                let error = self.explain(id, call.request, &error);
+                let error = failed(&self.context, turn, Kind::Call, &error);
                 // The error may contain data of turns that are not committed yet, so it waits for their commit (G6).
                 self.answer_after(seq, call, Err(error));
             }
@@ -573,12 +577,20 @@ impl Shard {
             }
             Running::Fire { entry } if error.delays_work() => {
                 self.restore(id);
-                tracing::warn!(actor = %id, schedule = %entry.id, %error, "a scheduled action has to wait; tried again later");
+                if is_failure(&error) {
+                    turn.report(Kind::Schedule, turn.what, &error);
+                } else if self
+                    .context
+                    .troubles
+                    .may_log(&turn.actor.name, turn.what, error.code())
+                {
+                    tracing::warn!(actor = %id, schedule = %entry.id, %error, "a scheduled action has to wait; tried again later");
+                }
                 self.fire_later(id, entry.id, entry.due);
             }
             Running::Fire { entry } => {
                 self.restore(id);
-                tracing::error!(actor = %id, schedule = %entry.id, %error, "a scheduled action failed; this firing is not repeated");
+                turn.report(Kind::Schedule, turn.what, &error);
                 let outcome = RunOutcome::Failed(format!("{}.{}", error.group(), error.code()));
                 let now = self.context.clock.wall();
                 self.schedules.advance(&mut self.commit, id, &entry, outcome, now);
@@ -587,7 +599,7 @@ impl Shard {
             }
             Running::Sleep => {
                 self.restore(id);
-                tracing::error!(actor = %id, %error, "on_sleep failed");
+                turn.report(Kind::Background, turn.what, &error);
                 self.slept(id);
             }
         }

@@ -6,8 +6,9 @@
 
 use std::panic::AssertUnwindSafe;
 
+use clinch_actor::trouble::{Failure, Kind, Who};
 use clinch_actor::{
-    ActionKind, ActorType, FireInfo, MissedTick, Origin, RunOutcome, ScheduleEntry, ScheduleId,
+    ActionKind, ActorMeta, ActorType, FireInfo, MissedTick, Origin, RunOutcome, ScheduleEntry, ScheduleId,
 };
 use clinch_types::{ActorId, RequestId, WallMs, limit, planted};
 use tokio::time::Instant;
@@ -17,7 +18,7 @@ use super::turns::TurnFor;
 use crate::diagnostics::misreads::{Misread, shortened};
 use crate::runtime::wakes::Cause;
 use crate::store::{keys, records};
-use crate::{Running, Work};
+use crate::{Context, Running, Work};
 
 /// Schedules that one tick fires, so that calls are served in between.
 const FIRE_MAX: usize = 256;
@@ -41,6 +42,12 @@ fn action_of(actor_type: &dyn ActorType, entry: &ScheduleEntry) -> Result<usize,
         Ok(Err(error)) => Err(format!("its arguments do not fit ({})", error.message())),
         Ok(Ok(_)) | Err(_) => Ok(index),
     }
+}
+
+fn report_misfit(context: &Context, actor: &ActorMeta, action: &str, cause: &str) {
+    let why = format!("the schedule does not fit the code, and is tried again later: {cause}");
+    let failure = Failure::new(Kind::Schedule, action, "actor.not_ready", &why);
+    context.troubles.failed(&Who::from(actor), failure);
 }
 
 impl Shard {
@@ -75,7 +82,7 @@ impl Shard {
                 // If this region gets the actor back, the next owner finds the schedule.
                 return Ok(());
             }
-            if !self.wake_by_id(actor, false)? {
+            if !self.wake_by_id(actor, false, None)? {
                 self.schedules.remove(&mut self.commit, actor, schedule, due);
                 self.commit.end(actor);
                 return Ok(());
@@ -93,7 +100,8 @@ impl Shard {
     /// Tries a schedule again later, because its actor cannot be woken now.
     pub(super) fn put_off(&mut self, actor: ActorId, schedule: ScheduleId, due: WallMs) {
         if let Some(error) = self.actors.take_start_error(actor) {
-            tracing::warn!(%actor, %schedule, %error, "a schedule is due and its actor cannot be woken; tried again later");
+            // A failed start has a line of its own.
+            tracing::debug!(%actor, %schedule, %error, "a schedule is due and its actor cannot be woken; tried again later");
         }
         self.fire_later(actor, schedule, due);
     }
@@ -137,8 +145,8 @@ impl Shard {
             Ok(index) => index,
             Err(cause) => {
                 // The code of an earlier release may have run it, and may come back.
-                let (action, cause) = (entry.action, shortened(&cause));
-                tracing::error!(actor = %id, %schedule, action, cause, "a schedule does not fit the code of its actor; tried again later");
+                let cause = shortened(&cause);
+                report_misfit(&self.context, &activation.meta, &entry.action, &cause);
                 self.diagnostics
                     .misreads
                     .schedule_waits(&activation.meta, (schedule, due), &cause);

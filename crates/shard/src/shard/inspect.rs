@@ -30,7 +30,20 @@ const CONNS_MAX: usize = 1000;
 impl Shard {
     /// Shows the actor as the last executed turn has left it. The answer waits for the commit.
     pub(super) fn inspect(&mut self, id: ActorId, call: PendingCall) {
-        let state = self.encode_state(id);
+        let state = match self
+            .actors
+            .get(&id)
+            .filter(|activation| activation.state.is_none())
+        {
+            // A running turn has the state. An actor that is being created has none yet.
+            Some(activation) => self.base(id).map_err(Error::internal).map(|base| {
+                let Some((code, state)) = base else {
+                    return Bytes::new();
+                };
+                super::repair::migrated(&*activation.actor_type, code, &state).map_or(state, Into::into)
+            }),
+            None => self.encode_state(id),
+        };
         let shown = state.and_then(|state| self.shown(id, (&state, self.has_state(id)), None));
         self.answer_inspection(id, call, shown);
     }

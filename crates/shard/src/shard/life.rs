@@ -8,8 +8,10 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use clinch_actor::trace::Source;
+use clinch_actor::trouble::{Kind, Who, causes_of};
 use clinch_actor::{
-    ActionKind, ActorMeta, ActorType, Durability, Error, Hook, Life, Origin, StateArc, derived_request,
+    ActionKind, ActorMeta, ActorType, Durability, Error, Hook, Life, Origin, StateArc, Turn, derived_request,
 };
 use clinch_types::{ActorId, CallError, CallOp, CallReply, RequestId, Target, Version, fp, planted};
 use tokio::time::Instant;
@@ -21,6 +23,7 @@ use crate::diagnostics::misreads::Misread;
 use crate::images::versions::note_deleted;
 use crate::memory::Pressure;
 use crate::runtime::hooks::start_up;
+use crate::runtime::results::{failed, for_caller};
 use crate::runtime::run::panic_text;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::store::kinds::{OnDestroy, RecordKind};
@@ -43,20 +46,25 @@ impl Shard {
         meta: Arc<ActorMeta>,
         actor_type: Arc<dyn ActorType>,
         input: Option<Bytes>,
-        by: RequestId,
+        call: &PendingCall,
     ) {
-        let id = meta.id;
+        let (id, by) = (meta.id, call.cause());
         // A repeated creation draws another actor id, but comes from the same call.
         let request = match by.seq {
             0 => RequestId::default(),
             seq => derived_request(&[b"create", &by.session.0.to_be_bytes(), &seq.to_be_bytes()]),
         };
         self.insert_activation(id, meta, actor_type, None, Version(0));
-        self.start_actor(id, request, None, input);
+        self.start_actor(id, request, None, input, call.source());
     }
 
     /// Loads a stored actor into memory, and starts it.
-    pub(super) fn wake(&mut self, id: ActorId, record: ActorRecord) -> std::io::Result<()> {
+    pub(super) fn wake(
+        &mut self,
+        id: ActorId,
+        record: ActorRecord,
+        source: Option<Source>,
+    ) -> std::io::Result<()> {
         self.load_actor(id, record)?;
         let Some(activation) = self.actors.get_mut(&id) else {
             return Ok(());
@@ -68,7 +76,7 @@ impl Shard {
         };
         if actor_type.has_hook(Hook::OnWake) || actor_type.has_vars() || must_migrate {
             let state = activation.state.take();
-            self.start_actor(id, RequestId::default(), state, None);
+            self.start_actor(id, RequestId::default(), state, None, source);
         } else {
             self.diagnostics.wake_failures.forget(id);
             self.start_background(id);
@@ -91,7 +99,6 @@ impl Shard {
             }
         };
         let Some(actor_type) = self.actor_type(&record.name) else {
-            tracing::warn!(actor = %id, name = record.name, "an actor of a type that is not registered here was called");
             self.not_woken(id, &record, &self.not_registered(&record.name).into());
             return Ok(());
         };
@@ -107,7 +114,6 @@ impl Shard {
             Ok(decoded) => decoded,
             Err(error) => {
                 // A state that cannot be decoded (a newer format, a failed migration) concerns this actor, not the shard.
-                tracing::error!(actor = %id, %error, "the state of an actor cannot be read");
                 self.not_woken(id, &record, &error);
                 return Ok(());
             }
@@ -171,6 +177,7 @@ impl Shard {
         request: RequestId,
         state: Option<StateArc>,
         input: Option<Bytes>,
+        source: Option<Source>,
     ) {
         let created = state.is_none();
         let Some(activation) = self.actors.get(&id) else {
@@ -204,17 +211,18 @@ impl Shard {
             payload: Bytes::new(),
         };
         let Some(turn) = self.turn(id, init) else { return };
+        turn.spans.set_source(source);
         let future = Box::pin(start_up(actor_type, turn.clone(), state, hooks));
         self.launch(id, future, Running::Start { created }, turn, deadline);
     }
 
     /// Creation or waking has failed. The actor leaves memory, and all calls that wait for it get the error.
-    pub(super) fn start_failed(&mut self, id: ActorId, created: bool, error: &Error) {
+    pub(super) fn start_failed(&mut self, id: ActorId, created: bool, turn: &Turn, error: &Error) {
         let before = self.diagnostics.wake_failures.take(id);
         let Some(activation) = self.remove_activation(id) else {
             return;
         };
-        let error = self.explain(id, RequestId::default(), error);
+        let error = failed(&self.context, turn, Kind::Start, error);
         // An actor whose creation failed does not exist, so no failure is kept for it.
         if !created {
             self.diagnostics.wake_failures.put_back(id, before);
@@ -243,12 +251,19 @@ impl Shard {
 
     /// Notes that the state of an existing actor could not be read.
     fn not_woken(&mut self, id: ActorId, record: &ActorRecord, error: &Error) {
-        let cause = error
-            .internal_cause()
-            .map_or_else(|| error.message().to_owned(), ToString::to_string);
+        let cause = causes_of(error);
         let names = (&*record.namespace, &*record.name, &record.key);
         self.diagnostics.misreads.unreadable(id, names, &cause);
-        let error = self.explain(id, RequestId::default(), error);
+        let who = Who {
+            id,
+            namespace: record.namespace.clone(),
+            name: clinch_types::hosted::shown_name(&record.name).to_owned(),
+            key: record.key.to_string(),
+        };
+        let error = for_caller(&self.context, error, |reference| {
+            let troubles = &self.context.troubles;
+            troubles.of_rust(&who, None, (Kind::Start, "load"), error, reference);
+        });
         let now = self.context.clock.wall();
         self.diagnostics.wake_failures.not_woken(id, &error, now);
         self.actors.start_failed(id, error);
@@ -424,7 +439,7 @@ impl Shard {
             Some(activation) if on && !activation.falls_asleep() => {
                 activation.busy().queue.push_front(Work::Sleep)
             }
-            None if !on => drop(self.wake_by_id(id, false)?),
+            None if !on => drop(self.wake_by_id(id, false, None)?),
             // It may be in memory only for a repair, or still be falling asleep.
             Some(_) if was_paused && !on => self.background.wake_later(id),
             Some(_) | None => {}
@@ -518,7 +533,7 @@ impl Shard {
             return self.rested();
         }
         // Work arrived while the actor fell asleep. The actor wakes again at once.
-        match self.wake_by_id(id, false) {
+        match self.wake_by_id(id, false, None) {
             Ok(_) => queue
                 .into_iter()
                 .for_each(|work| self.enqueue_or_refuse(id, work, &*actor_type)),

@@ -73,7 +73,7 @@ impl Repair {
 }
 
 /// A state of an earlier code version as the present one has it, because a replacement is read so. `None` if its migration fails.
-fn migrated(kind: &dyn clinch_actor::ActorType, code: u32, state: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn migrated(kind: &dyn clinch_actor::ActorType, code: u32, state: &[u8]) -> Option<Vec<u8>> {
     let migrate = AssertUnwindSafe(|| {
         let mut out = Vec::new();
         kind.encode(&kind.decode(code, state).ok()?, &mut out)

@@ -3,6 +3,7 @@
 //! Invariant: as every answer, a status waits for the commit of everything that it contains.
 //! Not here: the details of an awake actor (`inspect`), listings (`listing`).
 
+use clinch_actor::trouble::Kind;
 use clinch_types::{
     ActorId, ActorLook, ActorStatus, ActorWarning, CallOp, CallReply, Target, TurnsReply, Version, WallMs,
     codec,
@@ -10,16 +11,20 @@ use clinch_types::{
 use tokio::time::Instant;
 
 use super::Shard;
+use crate::diagnostics::hosted_starts::HostedStarts;
 use crate::diagnostics::misreads::Misread;
 use crate::diagnostics::warnings;
 use crate::overview::CannotWake;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::stored::{self, PageReader};
-use crate::{PendingCall, Running};
+use crate::{PendingCall, Running, Work};
 
 impl Shard {
     /// The status of an existing actor.
     pub(super) fn status(&self, id: ActorId) -> ActorStatus {
+        if let Some(crash) = HostedStarts::of(&self.context.registry, self.commit.store()).crash(id) {
+            return ActorStatus::Crashed(crash);
+        }
         let crash = self.diagnostics.wake_failures.of(id);
         let Some(activation) = self.actors.get(&id) else {
             return crash.map_or(ActorStatus::Sleeping, |crash| ActorStatus::Crashed(crash.clone()));
@@ -49,7 +54,16 @@ impl Shard {
                 record(id).filter(|record| self.serving().not_served(&record.namespace).is_none())
             });
         }
-        for (id, crash) in self.diagnostics.wake_failures.all() {
+        let hosted = HostedStarts::of(&self.context.registry, self.commit.store()).all();
+        let hosted = hosted
+            .iter()
+            .filter(|(id, _)| self.diagnostics.wake_failures.of(*id).is_none());
+        for (id, crash) in self
+            .diagnostics
+            .wake_failures
+            .all()
+            .chain(hosted.map(|(id, crash)| (*id, crash)))
+        {
             if matches!(self.status(id), ActorStatus::Crashed(_) | ActorStatus::Starting)
                 && !self.given().contains(id.slot())
                 && let Ok(Some(record)) = self.commit.get(&keys::record(id))
@@ -164,7 +178,27 @@ impl Shard {
             .misreads
             .of_actor(id, |id, what| self.is_stored(id, what));
         let found = found.into_iter().flatten().chain(self.parked_runs(id, name));
-        misreads.into_iter().chain(found).collect()
+        let busy = self
+            .actors
+            .get(&id)
+            .and_then(|activation| activation.busy.as_ref());
+        let queued = busy.map_or(0, |busy| busy.queue.iter().filter_map(Work::call).count());
+        let running = self.diagnostics.running.warnings(id, queued, now);
+        let shown = clinch_types::hosted::shown_name(name);
+        let failed = self.context.troubles.of_actor(id, shown).into_iter();
+        // A parked run and a schedule that waits have warnings of their own, for as long as that lasts.
+        let failed = failed
+            .filter(|failing| failing.kind != Kind::Parked.name() && failing.error != "actor.not_ready");
+        let failed = failed.map(|failing| ActorWarning {
+            code: "actor-failed".to_owned(),
+            message: failing.text(),
+        });
+        running
+            .into_iter()
+            .chain(misreads)
+            .chain(found)
+            .chain(failed)
+            .collect()
     }
 
     /// Whether the store still has what the code could not read.

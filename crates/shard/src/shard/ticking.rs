@@ -4,6 +4,7 @@ use clinch_types::planted;
 
 use super::Shard;
 use crate::Work;
+use crate::diagnostics::running::Overdue;
 use crate::memory::{AWAKE_MIN, Pressure, Room};
 use crate::runtime::actors::idle_second;
 
@@ -25,6 +26,15 @@ impl Shard {
             self.fire_due(due_by);
         }
         self.tick_beside();
+        let running = &mut self.diagnostics.running;
+        running.check(&self.context.troubles, self.clock.now());
+        for (id, overdue) in running.take_overdue(&mut self.actors, self.clock.now()) {
+            match overdue {
+                Overdue::Inspect(call) => self.inspect(id, call),
+                Overdue::Runs(call, index, args) => self.start_reentrant(id, call, index, args),
+            }
+            self.pump(id);
+        }
         self.connections().tick_conns();
         self.tick_moves();
         self.tick_copies();

@@ -27,8 +27,7 @@ use crate::{Ended, PendingCall, Running, Work};
 /// A shared or interleaved turn in progress.
 pub(super) struct Reading {
     pub(super) call: PendingCall,
-    /// The turn, if it is interleaved.
-    turn: Option<Arc<Turn>>,
+    turn: Arc<Turn>,
     begun: Begun,
     /// Whether it holds another thread, because its action is slow.
     is_slow: bool,
@@ -249,6 +248,7 @@ impl Shard {
             let shard = self.context.id;
             return self.answer(call, Err(CallError::Unavailable { shard, reason }));
         }
+        turn.spans.set_source(call.source());
         if call.send.is_some() {
             turn.set_sent();
         }
@@ -322,6 +322,7 @@ impl Shard {
             payload: args.clone(),
         };
         let Some(turn) = self.turn(id, init) else { return };
+        turn.spans.set_source(call.source());
         let future = actor_type.shared(index, state, turn.clone(), args);
         self.launch_shared(id, future, call, turn, deadline);
     }
@@ -348,11 +349,11 @@ impl Shard {
         }
         match self.run_first(&turn, future) {
             Ok(outcome) => self.end_exclusive(id, number, outcome, true),
-            Err(rest) => self.run_rest(turn, rest, deadline, move |outcome| Ended::Exclusive {
-                id,
-                number,
-                outcome,
-            }),
+            Err(rest) => {
+                self.diagnostics.running.began(number, &turn);
+                let end = move |outcome| Ended::Exclusive { id, number, outcome };
+                self.run_rest(turn, rest, deadline, end);
+            }
         }
     }
 
@@ -379,13 +380,13 @@ impl Shard {
                 let (seq, limit) = (activation.seen(), activation.actor_type.options().action_timeout);
                 self.diagnostics
                     .note_shared(id, begun, &call, &outcome, (self.clock.now(), true));
-                self.answer_shared(id, seq, call, None, outcome, limit);
+                self.answer_shared(id, seq, call, turn, outcome, limit);
             }
             Err(rest) => {
                 activation.busy().readers += 1;
                 let reading = Reading {
                     call,
-                    turn: None,
+                    turn: turn.clone(),
                     is_slow: self.context.thread.is_slow(&turn),
                     begun,
                 };
@@ -406,7 +407,7 @@ impl Shard {
         let reading = Reading {
             call,
             begun: Begun::of(&turn),
-            turn: Some(turn.clone()),
+            turn: turn.clone(),
             is_slow: false,
         };
         match polled {
@@ -430,6 +431,7 @@ impl Shard {
     ) {
         let number = self.context.next_turn();
         self.reading.insert(number, reading);
+        self.diagnostics.running.began(number, &turn);
         self.run_rest(turn, rest, deadline, move |outcome| Ended::Shared {
             id,
             number,
@@ -442,10 +444,12 @@ impl Shard {
         self.clock.read();
         let id = match ended {
             Ended::Exclusive { id, number, outcome } => {
+                self.diagnostics.running.ended(number);
                 self.end_exclusive(id, number, outcome, false);
                 id
             }
             Ended::Shared { id, number, outcome } => {
+                self.diagnostics.running.ended(number);
                 self.end_shared(id, number, outcome, false);
                 id
             }
@@ -525,13 +529,18 @@ impl Shard {
                     activation.state = Some(state);
                 }
                 self.keep_effects(id, turn);
-                self.roll_back(id, running, refusals::of_turn(turn, error));
+                self.roll_back(id, running, turn, refusals::of_turn(turn, error));
             }
             Outcome::Panicked(text) => {
-                self.roll_back(id, running, Error::internal(format!("the turn panicked: {text}")));
+                self.roll_back(
+                    id,
+                    running,
+                    turn,
+                    Error::internal(format!("the turn panicked: {text}")),
+                );
             }
-            Outcome::TimedOut => self.roll_back(id, running, timed_out("the turn", limit)),
-            Outcome::Refused(error) => self.roll_back(id, running, error),
+            Outcome::TimedOut => self.roll_back(id, running, turn, timed_out("the turn", limit)),
+            Outcome::Refused(error) => self.roll_back(id, running, turn, error),
         }
     }
 
@@ -546,21 +555,21 @@ impl Shard {
             &outcome,
             (self.clock.now(), here || reading.is_slow),
         );
-        let (call, interleaved) = (reading.call, reading.turn);
+        let (call, turn) = (reading.call, reading.turn);
         let now = self.clock.seconds();
         let Some(activation) = self.actors.get_mut(&id) else {
             // The actor was destroyed while an interleaved action ran. The result of the action is still returned.
-            return self.answer_shared(id, 0, call, interleaved, outcome, std::time::Duration::ZERO);
+            return self.answer_shared(id, 0, call, turn, outcome, std::time::Duration::ZERO);
         };
         activation.used = now;
         let limit = activation.actor_type.options().action_timeout;
         let seq = activation.seen();
         let busy = activation.busy();
-        match interleaved {
-            Some(_) => busy.interleaved = busy.interleaved.saturating_sub(1),
-            None => busy.readers = busy.readers.saturating_sub(1),
+        match turn.kind == ActionKind::Interleaved {
+            true => busy.interleaved = busy.interleaved.saturating_sub(1),
+            false => busy.readers = busy.readers.saturating_sub(1),
         }
-        self.answer_shared(id, seq, call, interleaved, outcome, limit);
+        self.answer_shared(id, seq, call, turn, outcome, limit);
     }
 
     fn answer_shared(
@@ -568,20 +577,23 @@ impl Shard {
         id: ActorId,
         seq: u64,
         call: PendingCall,
-        interleaved: Option<Arc<Turn>>,
+        turn: Arc<Turn>,
         outcome: Outcome<Result<Vec<u8>, Error>>,
         limit: std::time::Duration,
     ) {
-        let outcome = match (outcome, &interleaved) {
-            (Outcome::Done(Err(error)), Some(turn)) => Outcome::Done(Err(refusals::of_turn(turn, error))),
-            (outcome, _) => outcome,
+        let is_interleaved = turn.kind == ActionKind::Interleaved;
+        let outcome = match outcome {
+            Outcome::Done(Err(error)) if is_interleaved => {
+                Outcome::Done(Err(refusals::of_turn(&turn, error)))
+            }
+            outcome => outcome,
         };
-        let result = answer_of(&self.context, id, call.request, outcome, limit);
+        let result = answer_of(&self.context, &turn, outcome, limit);
         // The caller of this function has just added the turn to the log.
         let noted = self.diagnostics.turns.last();
         match result {
             Ok(output) => {
-                if let Some(turn) = interleaved {
+                if is_interleaved {
                     if turn.asks_for_something() && self.actors.contains(&id) {
                         let work = Work::Settle {
                             call,

@@ -45,6 +45,7 @@ struct Inner {
     rng: Arc<NodeRng>,
     events: Arc<EventHub>,
     expose_errors: bool,
+    troubles: clinch::trouble::Troubles,
     /// Whether batches commit.
     commits: watch::Sender<bool>,
     /// The number of the batch during whose commit the ownership ends, and whether the batch is kept.
@@ -136,6 +137,11 @@ impl Memory for Engine {
 }
 
 impl Engine {
+    /// The failures and stuck turns of all ownerships.
+    pub fn troubles(&self) -> &clinch::trouble::Troubles {
+        &self.0.troubles
+    }
+
     /// Sets how short the memory is.
     pub fn set_pressure(&self, pressure: Pressure) {
         *self.0.pressure.lock() = pressure;
@@ -173,6 +179,7 @@ impl Engine {
             rng: Arc::new(NodeRng::new(Some(1 + u64::from(region.0)))),
             events: Arc::default(),
             expose_errors,
+            troubles: Default::default(),
             commits: watch::Sender::new(true),
             power_cut: Mutex::default(),
             committed: Mutex::default(),
@@ -250,6 +257,7 @@ impl Engine {
             asked,
             thread: Watchdog::default().enter(notes.clone()),
             crash_notes: notes,
+            troubles: inner.troubles.clone(),
             regions: Box::new(move || engine.0.homes.lock().clone()),
             removed_namespaces: Box::new(move |known| {
                 Some(removed.0.removed.lock().clone()).filter(|now| now.version > known)
@@ -272,7 +280,6 @@ impl Engine {
             }),
             room: Arc::new(self.clone()),
             memory: Arc::new(self.clone()),
-            continue_trace: |_, _| {},
             turns: AtomicU64::new(1),
         };
         let context = Arc::new(context);

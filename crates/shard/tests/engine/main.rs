@@ -32,6 +32,7 @@ mod space;
 mod splitting;
 mod sql;
 mod stored_pages;
+mod troubles;
 mod unreadable_states;
 mod waits;
 mod websockets;

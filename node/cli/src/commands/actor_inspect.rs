@@ -18,10 +18,14 @@ use clinch_server::internal::model::{
 const TABLES: &str = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT GLOB 'sqlite_*' AND name NOT GLOB '_rivet_*' \
                       AND name NOT GLOB '_clinch_*' ORDER BY name";
 
+/// How long the question for the tables waits for a running turn.
+const TURN_WAIT: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// Show the state, tables, schedules and workflows of an actor
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Example:\n  clinch actors inspect counter my-counter\n\nAn actor that cannot be woken is shown as it is stored."
+    after_help = "Example:\n  clinch actors inspect counter my-counter\n\nAn actor that cannot be woken is shown as it is stored. A turn that has run \
+                  for a second is named, with the actor that it waits for."
 )]
 pub(crate) struct Args {
     #[command(flatten)]
@@ -38,13 +42,34 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     if let Some(why) = &actor.not_woken {
         say(&format!("warning: these are the stored data: {}", visible(why)));
     }
+    if let Some(crash) = &actor.crash {
+        let error = format!("{}.{}", crash.group, crash.code);
+        say(&format!(
+            "warning: the actor has failed to start or to run, last with {}: the log has the cause",
+            visible(&error)
+        ));
+    }
     let mut tables = Vec::new();
     if let Some(why) = &actor.not_read {
         say(&format!("warning: only the state is shown: {}", visible(why)));
     } else if actor.is_database_enabled == Some(true) {
         let (path, query) = (format!("{path}/database/query"), json!({ "sql": TABLES }));
-        let found = client.ask::<SqlRows>(Method::POST, &path, Some(&query)).await?;
-        let rows = found.rows.as_array().into_iter().flatten();
+        let found = client.ask::<SqlRows>(Method::POST, &path, Some(&query));
+        let found = match actor
+            .warnings
+            .iter()
+            .any(|warning| warning.code == "turn-running")
+        {
+            true => tokio::time::timeout(TURN_WAIT, found)
+                .await
+                .ok()
+                .and_then(Result::ok),
+            false => Some(found.await?),
+        };
+        if found.is_none() {
+            say("warning: the tables are not shown, because a running turn holds the database");
+        }
+        let rows = found.iter().filter_map(|found| found.rows.as_array()).flatten();
         tables.extend(rows.filter_map(|row| row["name"].as_str().map(str::to_owned)));
     }
     let runs = [&actor.workflow_runs, &actor.workflow_history]
@@ -53,7 +78,8 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     let runs = runs.cloned().unwrap_or(json!([]));
     if args.common.json {
         let (state, schedules) = (&actor.state, &actor.json["schedules"]);
-        return print(&json!({ "actor_id": id, "state": state, "tables": tables, "schedules": schedules, "queue": actor.json["queue"], "workflows": runs }).to_string());
+        let warnings = actor.json["warnings"].as_array().cloned().unwrap_or_default();
+        return print(&json!({ "actor_id": id, "state": state, "tables": tables, "schedules": schedules, "queue": actor.json["queue"], "workflows": runs, "warnings": warnings }).to_string());
     }
     let mut parts = vec![format!("State: {:#}", actor.state)];
     if !tables.is_empty() {
@@ -71,6 +97,11 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         parts.push(format!("Queued messages: {size}"));
     }
     parts.extend(read::<Vec<InspectedRun>>(&runs)?.iter().map(run_text));
+    let warnings = actor
+        .warnings
+        .iter()
+        .map(|warning| format!("warning: {}", visible(&warning.message)));
+    parts.extend(Some(Vec::from_iter(warnings).join("\n")).filter(|lines| !lines.is_empty()));
     print(&parts.join("\n\n"))
 }
 

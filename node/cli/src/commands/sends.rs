@@ -25,7 +25,7 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum SendsCommand {
-    /// List the sends that wait after an error, and those that have failed
+    /// List the sends that wait after an error or in a backlog, and those that have failed
     #[command(after_help = "Example:\n  clinch sends ls --status failed")]
     Ls {
         /// Only the sends of this actor: its id, its type and key, or NAMESPACE/TYPE/KEY

@@ -133,6 +133,7 @@ fn of_status(cluster: &ClusterStatus) -> Vec<Finding> {
     );
     findings.extend(status_notes::of_machines(cluster).map(warn("machines")));
     findings.extend(status_notes::cannot_wake(cluster).map(warn("actors")));
+    findings.extend(status_notes::of_actors(cluster).into_iter().map(warn("actors")));
     findings
 }
 

@@ -1,13 +1,15 @@
-//! The calls that a node has counted since its start, for the overview.
+//! The calls that a node has counted since its start, for the overview and the metrics.
 //!
-//! Invariant: the counts never shrink. A shard hands its counts over when it is asked for a report, and when its ownership ends. So
+//! Invariant: the counts never shrink. A shard hands its counts over at each tick, for a report, and when its ownership ends. So
 //! a change of owner loses no call, and counts none twice.
 //! Not here: the counters themselves (`clinch_shard::overview`).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use clinch_actor::trouble::Troubles;
 use clinch_shard::Shard;
-use clinch_shard::overview::{CallCounts, CallsReport, EndedCall};
+use clinch_shard::overview::{CallCounts, CallsReport, EndedCall, TypeTotals};
 use clinch_types::{ActorId, CallError};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -17,13 +19,18 @@ use tokio::time::Instant;
 pub(crate) struct NodeCalls {
     counts: Arc<Mutex<CallCounts>>,
     pub(crate) began: Instant,
+    pub(crate) troubles: Troubles,
 }
 
 impl NodeCalls {
     pub(crate) fn begin() -> Self {
         let began = Instant::now();
         let counts = Arc::new(Mutex::new(CallCounts::new(began)));
-        Self { counts, began }
+        Self {
+            counts,
+            began,
+            troubles: Troubles::default(),
+        }
     }
 
     pub(crate) fn take_from(&self, shard: &mut Shard) {
@@ -46,6 +53,10 @@ impl NodeCalls {
         let mut counts = self.counts.lock();
         let place = counts.place_of("");
         counts.record_failed(place, (ActorId::default(), ""), &error, Instant::now());
+    }
+
+    pub(crate) fn totals(&self) -> BTreeMap<String, TypeTotals> {
+        self.counts.lock().totals()
     }
 
     pub(crate) fn report(&self) -> CallsReport {

@@ -6,7 +6,6 @@
 
 pub(crate) mod backup;
 pub(crate) mod checkpoint;
-mod checkpoint_pace;
 pub(crate) mod copies;
 mod members;
 pub(crate) mod purge;
@@ -245,6 +244,7 @@ impl LocalReplicas {
             asked: asked_tx,
             thread: self.threads.enter(crash_notes.clone()),
             crash_notes,
+            troubles: self.dispatcher.calls.troubles.clone(),
             regions: Box::new(move || regions.maps().1),
             removed_namespaces: removed_namespaces(&self.control),
             capabilities: capabilities(&self.control),
@@ -252,12 +252,13 @@ impl LocalReplicas {
             replicas: Box::new(move || replicas_of(id, node, &router, &transport)),
             room: ShardRoom::new(id, &self.dispatcher.health, self.control.watch()),
             memory: self.memory.clone(),
-            continue_trace,
             turns: AtomicU64::new(1),
         };
         let busy = shard.thread.times.busy();
+        let shard = Arc::new(shard);
         let context = ShardContext {
-            shard: Arc::new(shard),
+            progress: self.dispatcher.health.tasks.watch(shard.clone()),
+            shard,
             config: self.config.clone(),
             transport: self.parts.transport.clone(),
             disk: self.parts.storage.condition().clone(),
@@ -466,9 +467,3 @@ fn replicas_of(shard: ShardId, me: NodeId, router: &Router, transport: &Transpor
 }
 
 use crate::telemetry::metric_names::REPLICAS;
-#[cfg(feature = "otlp")]
-use crate::telemetry::otlp::continue_trace;
-
-/// Does nothing: without the feature `otlp`, no spans are exported.
-#[cfg(not(feature = "otlp"))]
-fn continue_trace(_: &tracing::Span, _: &[(String, String)]) {}

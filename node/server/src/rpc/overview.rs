@@ -31,6 +31,8 @@ pub(crate) enum OverviewRequest {
     Usage,
     /// → the paused actors, as [`CannotWake`].
     Paused,
+    /// → [`clinch_actor::trouble::Report`].
+    Troubles,
 }
 
 /// See the module.
@@ -115,6 +117,9 @@ impl Dispatcher {
             (Ok(OverviewRequest::Busiest), Some(me)) => self
                 .tasks
                 .spawn_until_stop(async move { respond(inbound, &me.busiest().await) }),
+            (Ok(OverviewRequest::Troubles), _) => {
+                respond(inbound, &self.calls.troubles.report(self.here().node))
+            }
             (Ok(OverviewRequest::Usage), _) => respond(inbound, &self.usage()),
             (Err(error), _) => inbound.refuse(Refusal::new(RefusalCode::Invalid, error.to_string())),
             (_, None) => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is stopping")),

@@ -1,27 +1,98 @@
 //! The log on stderr.
 //!
-//! Not here: reading and replacing its filter (`log_filter`).
+//! Invariant: no thread that logs or panics waits for a reader of stderr that hangs.
+//! Not here: reading and replacing its filter (`log_filter`), the lines that wait (`log_queue`).
 
-use std::io;
+use std::io::{self, Write as _};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use clinch_types::text;
 use tracing::{Level, Metadata};
 use tracing_subscriber::filter::{FilterExt as _, LevelFilter, filter_fn};
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::{Filter, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer, Registry};
 
 use super::log_filter;
+use super::log_queue::{Kind, LogQueue};
+use super::metric_names::LOG_LINES_DROPPED;
+
+/// `None` if the system has provided no thread. Then each line is written at once.
+static QUEUE: OnceLock<Option<Arc<LogQueue>>> = OnceLock::new();
+
+fn queue() -> Option<&'static LogQueue> {
+    QUEUE.get()?.as_deref()
+}
 
 /// The log, with a filter that a reload can replace.
 pub fn layer(filter: EnvFilter) -> impl Layer<Registry> {
+    QUEUE.get_or_init(start);
     let colours = io::IsTerminal::is_terminal(&io::stderr());
     tracing_subscriber::fmt::layer()
-        .with_writer(move || Log { colours })
+        .with_writer(Log {
+            colours,
+            kind: Kind::Other,
+        })
         .with_ansi(colours)
         // These errors are printed with a macro that panics when the reader of stderr has ended.
         .log_internal_errors(false)
+        .event_format(super::log_actor::format(colours))
         .with_filter(log_filter::replaceable(filter).and(shows_no_data()))
+}
+
+/// Starts the queue, and empties it at the exit of the process and before the message of a panic.
+#[expect(unsafe_code, reason = "the standard library has no hook for the exit")]
+fn start() -> Option<Arc<LogQueue>> {
+    extern "C" fn at_exit() {
+        flush();
+    }
+    let queue = LogQueue::start(io::stderr()).ok()?;
+    // SAFETY: the function lives as long as the process, and does not exit it.
+    unsafe { libc::atexit(at_exit) };
+    let (before, probed) = (std::panic::take_hook(), queue.clone());
+    std::panic::set_hook(Box::new(move |panic| {
+        // The default hook writes to stderr itself. An empty line shows whether that would block.
+        probed.add(Kind::Other, "\n".to_owned());
+        match probed.keeps_up() {
+            true => before(panic),
+            false => write_line(&text::visible(&panic.to_string())),
+        }
+    }));
+    Some(queue)
+}
+
+/// Waits until all lines so far are written, but not for a reader that hangs.
+pub fn flush() {
+    queue().map(LogQueue::flush);
+}
+
+/// For how long stderr has not taken a line.
+pub(crate) fn stalled() -> Duration {
+    queue().map_or(Duration::ZERO, LogQueue::stalled)
+}
+
+/// Makes the counters of dropped lines visible, so that the first such line is an increase.
+pub(crate) fn register_metrics() {
+    metrics::describe_counter!(
+        LOG_LINES_DROPPED,
+        "Lines of the log that were dropped, because its reader was too slow."
+    );
+    Kind::Audit.count_dropped(0);
+    Kind::Other.count_dropped(0);
+}
+
+/// Adds a line that passes every filter.
+pub(crate) fn write_line(line: &str) {
+    write(Kind::Other, line);
+}
+
+fn write(kind: Kind, line: &str) {
+    match queue() {
+        Some(queue) => queue.add(kind, format!("{line}\n")),
+        None => drop(writeln!(io::stderr(), "{line}")),
+    }
 }
 
 /// Applies the setting `log`, unless it is empty. Begins the log if the process has none.
@@ -51,11 +122,30 @@ fn shows_no_data<S>() -> impl Filter<S> {
     filter_fn(harmless).with_max_level_hint(LevelFilter::TRACE)
 }
 
-/// Writes the log to stderr. Each event is one line. A write error is ignored, so that the program continues when the
-/// reader of stderr has ended.
+/// Makes each event one line.
+#[derive(Clone, Copy)]
 struct Log {
     /// Whether the log is coloured. Then escape characters are kept; those in text of users are removed before.
     colours: bool,
+    kind: Kind,
+}
+
+impl MakeWriter<'_> for Log {
+    type Writer = Self;
+
+    fn make_writer(&self) -> Self {
+        *self
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> Self {
+        match event.target() {
+            log_filter::AUDIT => Self {
+                kind: Kind::Audit,
+                ..*self
+            },
+            _ => *self,
+        }
+    }
 }
 
 impl io::Write for Log {
@@ -63,7 +153,7 @@ impl io::Write for Log {
         let text = String::from_utf8_lossy(event);
         let line = text.trim_end_matches('\n');
         let shown = text::visible_but(line, |c| c == '\t' || c == '\u{1b}' && self.colours);
-        let _ = writeln!(io::stderr().lock(), "{shown}");
+        write(self.kind, &shown);
         Ok(event.len())
     }
 

@@ -2,9 +2,13 @@
 
 pub mod events;
 pub mod log;
+mod log_actor;
 pub mod log_filter;
+mod log_queue;
 pub(crate) mod metric_names;
 #[cfg(feature = "otlp")]
 pub mod otlp;
 pub(crate) mod scrape;
 pub(crate) mod start_stage;
+#[cfg(feature = "otlp")]
+pub(crate) mod tracer;

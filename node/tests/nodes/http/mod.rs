@@ -9,3 +9,4 @@ mod raw_http;
 mod rooms;
 mod status;
 mod streams;
+mod troubles;

@@ -4,6 +4,7 @@
 //! actor.
 //! Not here: the data of the actor (the backend), pages (`pages`).
 
+mod calls;
 mod database;
 pub(crate) mod pages;
 mod stored;
@@ -283,7 +284,7 @@ impl Inspected<'_> {
                 Some(mut status) => {
                     let after = self.status().await?;
                     status.warnings = after.warnings;
-                    if matches!(after.view.status, ActorStatus::Crashed(_)) {
+                    if matches!(after.view.status, ActorStatus::Crashed(_) | ActorStatus::Starting) {
                         status.view = after.view;
                     }
                     (status, all)
@@ -309,7 +310,10 @@ impl Inspected<'_> {
             None => out.extend_from_slice(b"{\"isDatabaseEnabled\":false"),
         }
         let is_woken = all != [EMPTY_MAP] && cbor::field(&all, NOT_WOKEN).map_err(broken_output)?.is_none();
-        let runs = match is_woken {
+        // An actor runs no action before its start has ended, which may be stuck.
+        let is_starting = matches!(status.view.status, ActorStatus::Starting)
+            && matches!(self.status().await?.view.status, ActorStatus::Starting);
+        let runs = match is_woken && !is_starting {
             true => workflows::Runs::of(self).await?,
             // A paused actor shows them, too.
             false if status.warnings.iter().any(|warning| warning.code == code::PAUSED) => {

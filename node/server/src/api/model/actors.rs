@@ -83,6 +83,8 @@ pub struct InspectedActor {
     pub queue_size: Option<u64>,
     pub workflow_runs: Value,
     pub workflow_history: Value,
+    pub crash: Option<ListedCrash>,
+    pub warnings: Vec<ListedWarning>,
 }
 
 /// The number of schedules, and those that are due next.

@@ -42,6 +42,8 @@ pub struct ClusterStatus {
     pub importing: Vec<String>,
     pub cannot_wake: clinch_shard::overview::CannotWake,
     pub paused: clinch_shard::overview::CannotWake,
+    /// The actors that have failed lately, and the stuck turns.
+    pub troubles: clinch_actor::trouble::Report,
     /// Why replicas of this node do not take part yet.
     pub problem: Option<String>,
     /// Names a replica of this region that cannot confirm a write now.

@@ -1,10 +1,10 @@
-//! Asks all nodes for their actors that cannot wake or are paused. A node that is late, or of an earlier release, adds none.
+//! Asks all nodes for their actors that cannot wake, are paused, fail or are stuck. A node that is late, or of an earlier release, adds none.
 
+use std::iter::Sum;
 use std::time::Duration;
 
 use clinch_membership::NodeState;
 use clinch_raft::kinds;
-use clinch_shard::overview::CannotWake;
 use clinch_transport::Class;
 use clinch_types::codec;
 use futures_util::future::join_all;
@@ -17,17 +17,25 @@ const ANSWER_MAX: Duration = Duration::from_millis(500);
 
 /// Keeps the answers for the next status.
 pub(in crate::api) async fn learn(backend: &NodeBackend) {
-    let both = tokio::join!(
-        ask(backend, OverviewRequest::CannotWake),
-        ask(backend, OverviewRequest::Paused)
+    let local = &backend.overview.dispatcher;
+    let troubles = local.calls.troubles.report(backend.node);
+    let all = tokio::join!(
+        ask(backend, OverviewRequest::CannotWake, local.cannot_wake(false)),
+        ask(backend, OverviewRequest::Paused, local.cannot_wake(true)),
+        ask(backend, OverviewRequest::Troubles, std::future::ready(troubles))
     );
     let others = &mut *backend.others.lock();
-    (others.cannot_wake, others.paused) = both;
+    (others.cannot_wake, others.paused, others.troubles) = all;
 }
 
-async fn ask(backend: &NodeBackend, request: OverviewRequest) -> CannotWake {
+/// The sum of the answers, with the `own` one of this node.
+async fn ask<T: Default + Sum + codec::Decode<()>>(
+    backend: &NodeBackend,
+    request: OverviewRequest,
+    own: impl Future<Output = T>,
+) -> T {
     let (Some(state), transport) = (backend.control.state(), &backend.transport) else {
-        return CannotWake::default();
+        return T::default();
     };
     let mut asked = Vec::new();
     for node in state.real_nodes().filter(|node| node.id != backend.node) {
@@ -41,14 +49,10 @@ async fn ask(backend: &NodeBackend, request: OverviewRequest) -> CannotWake {
                     request.into(),
                     ANSWER_MAX,
                 );
-                codec::decode::<CannotWake>(&answer.await.ok()?).ok()
+                codec::decode::<T>(&answer.await.ok()?).ok()
             });
         }
     }
-    let own = backend
-        .overview
-        .dispatcher
-        .cannot_wake(matches!(request, OverviewRequest::Paused));
     let (own, others) = tokio::join!(own, join_all(asked));
     others.into_iter().flatten().chain([own]).sum()
 }

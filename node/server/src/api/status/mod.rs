@@ -2,6 +2,7 @@
 //!
 //! Not here: the routes (gateway), calls and listings (`super`).
 
+mod actor_notes;
 mod advertised;
 pub(super) mod cannot_wake;
 #[doc(hidden)]
@@ -52,6 +53,7 @@ pub(crate) struct Others {
     stuck: BTreeSet<u32>,
     cannot_wake: CannotWake,
     paused: CannotWake,
+    troubles: clinch_actor::trouble::Report,
 }
 
 impl NodeBackend {
@@ -206,6 +208,13 @@ impl NodeBackend {
         let (runners, hosted) = self.runners.load();
         text += &scrape::gauge(scrape::RUNNERS, runners);
         text += &scrape::gauge(scrape::HOSTED_ACTORS, hosted);
+        let (calls, runners) = (&self.overview.dispatcher.calls, self.runners.list(None));
+        let rust = self.registry.types().map(|kind| -> &str { kind.name() });
+        let hosted = runners
+            .iter()
+            .flat_map(|runner| &runner.names)
+            .map(String::as_str);
+        text += &scrape::of_actors(&calls.totals(), &calls.troubles.by_type(rust.chain(hosted)));
         let ends = self
             .access
             .ends
@@ -328,6 +337,7 @@ impl NodeBackend {
     /// Fails unless this node can serve every shard, and its replicas of shards can confirm writes.
     pub(crate) fn check_own_replicas(&self) -> Result<(), String> {
         self.check_ready()
+            .and_then(|()| self.health.check_tasks())
             .and_then(|()| self.check_caught_up())
             .map_err(|problem| self.with_causes(problem))
     }

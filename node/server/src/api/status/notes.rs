@@ -9,6 +9,7 @@ use clinch_types::text::visible;
 use clinch_types::{NodeId, ShardId};
 use serde_json::Value;
 
+pub use super::actor_notes::of_actors;
 use crate::api::access::certificates::WARNING_DAYS;
 use crate::api::model::{ClusterStatus, NodeStatus, RegionStatus, SeenStage, SeenState, ShardStatus};
 use crate::control::{REACH_ADVICE, majority_advice, nodes_that};
@@ -87,6 +88,7 @@ pub(crate) fn listed(cluster: &ClusterStatus) -> Vec<Note> {
     notes.extend(split(cluster));
     notes.extend(of_certificates(cluster));
     notes.extend(cannot_wake(cluster));
+    notes.extend(of_actors(cluster));
     notes.extend(paused(cluster));
     notes.extend(
         cluster

@@ -19,6 +19,7 @@ impl NodeBackend {
         let lacking = self.raft.doubts().nodes().into_iter().collect();
         let cannot_wake = self.others.lock().cannot_wake.clone();
         let paused = self.others.lock().paused.clone();
+        let troubles = self.others.lock().troubles.clone();
         Some(ClusterStatus {
             node: self.node,
             engine: self.engine.map(|engine| engine.to_string()),
@@ -49,6 +50,7 @@ impl NodeBackend {
             cannot_wake,
             degraded: self.degraded(state),
             paused,
+            troubles,
             problem: self.raft.doubts().explanation(),
         })
     }

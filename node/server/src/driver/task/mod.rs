@@ -41,7 +41,7 @@ use super::batch_delay::BatchDelay;
 use super::waking::{Call, Waking};
 use super::{NodeCalls, Owners, ShardHandle, ShardMsg, Suspensions};
 use crate::config::NodeConfig;
-use crate::health::AgreedClock;
+use crate::health::{AgreedClock, Progress};
 use crate::telemetry::metric_names::OWNER_CHANGES;
 use clinch_raft::Raft;
 
@@ -58,6 +58,7 @@ const ALONE_WAIT: Duration = Duration::from_secs(2);
 pub(crate) struct ShardContext {
     /// The parts that the [`Shard`] itself needs.
     pub(crate) shard: Arc<Context>,
+    pub(crate) progress: Arc<Progress>,
     pub(crate) config: Arc<NodeConfig>,
     pub(crate) transport: Transport,
     pub(crate) disk: Arc<DiskCondition>,
@@ -269,6 +270,7 @@ impl ShardTask {
             self.next_round();
             // Not a branch of the `select!`: while messages keep arriving, it would never run.
             if Instant::now() >= tick_at {
+                self.context.progress.note();
                 tick_at = self.tick();
             }
             let (next, cut) = self.advance().await;
@@ -742,7 +744,10 @@ impl ShardTask {
         let is_frozen = self.is_frozen() || self.is_leaving();
         match &mut self.role {
             Role::Owner { .. } if is_frozen => {}
-            Role::Owner { owner, .. } => owner.tick(),
+            Role::Owner { owner, .. } => {
+                owner.tick();
+                self.context.calls.take_from(owner);
+            }
             Role::Follower => {
                 (self.recheck, self.successor) = (true, None);
                 self.refuse_parked();

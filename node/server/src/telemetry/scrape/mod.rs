@@ -3,6 +3,7 @@
 //! Invariant: the second name costs nothing while a call is served. Counters and gauges get it when the text is made.
 //! Not here: what is measured (`metric_names.rs` of each crate), the route (gateway).
 
+mod actors;
 mod histograms;
 mod names;
 
@@ -11,6 +12,7 @@ use std::sync::{Arc, LazyLock};
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
+pub(crate) use self::actors::of_actors;
 use self::histograms::{Both, Histograms};
 pub(crate) use self::names::{
     AUTOMATIC_BACKUPS, CERTIFICATE_END, DISK_FREE, DISK_SIZE, HOSTED_ACTORS, LAST_BACKUP, NODE_PROBLEM,
@@ -35,6 +37,7 @@ impl Metrics {
                     "the program's own recorder gets the metrics, so /metrics has only the gauges that it computes for each request"
                 );
             }
+            super::log::register_metrics();
             metrics
         });
         INSTALLED.clone()

@@ -124,6 +124,31 @@ pub(crate) const HOSTED_ACTORS: Computed = (
     "clinch_hosted_actors",
     "Actors that the runners of this node run.",
 );
+pub(super) const ACTOR_CALLS: Computed = ("clinch_actor_calls_total", "Answered calls, by actor type.");
+pub(super) const ACTOR_CALL_ERRORS: Computed = (
+    "clinch_actor_call_errors_total",
+    "Calls that were answered with any error, by actor type.",
+);
+pub(super) const ACTOR_CALL_DURATION: Computed = (
+    "clinch_actor_call_duration_seconds",
+    "Time from the arrival of a call to its answer, by actor type.",
+);
+pub(super) const ACTOR_FAILURES: Computed = (
+    "clinch_actor_failures_total",
+    "Failures of the code of actors, by actor type and kind.",
+);
+pub(super) const ACTOR_STUCK_TURNS: Computed = (
+    "clinch_actor_stuck_turns",
+    "Turns that have run for more than 10 seconds, by actor type.",
+);
+pub(super) const SENDS_PENDING: Computed = (
+    "clinch_sends_pending",
+    "Sends that have neither arrived nor failed, by the type of their target.",
+);
+pub(super) const SENDS_OLDEST_AGE: Computed = (
+    "clinch_sends_oldest_age_seconds",
+    "Age of the oldest pending send, by the type of its target.",
+);
 pub(crate) const SHARDS: Computed = ("clinch_shards", "Shards of the cluster.");
 pub(crate) const SHARDS_WITHOUT_OWNER: Computed = (
     "clinch_shards_without_owner",

@@ -2,6 +2,7 @@
 
 import { actionsPart } from "./actions.js";
 import { statusPill } from "./actors.js";
+import { callsPart } from "./calls.js";
 import { during, outcome, sure } from "./controls.js";
 import { databasePart } from "./database.js";
 import { card, code, el, facts, faint, heading, patch } from "./dom.js";
@@ -52,7 +53,8 @@ export async function actorPage({ parts: [id = ""], query, signal, reload }) {
 	const namespace = query.get("namespace") ?? session.namespace;
 	// The inspector token of an actor opens that actor, but not the list.
 	const describe = () => ask(`actors?${new URLSearchParams({ namespace, actor_ids: id })}`).then((found) => listed(found.actors)[0], () => undefined);
-	const [first, info = {}] = await Promise.all([ask(`${path}/summary`), describe()]);
+	const [first, described] = await Promise.all([ask(`${path}/summary`), describe()]);
+	let info = described ?? {};
 	const label = info.name ? `${info.name} ${keyOf(info.key)}` : id;
 	// The summary of a TypeScript actor has no status.
 	const isRust = first.status !== undefined;
@@ -63,13 +65,16 @@ export async function actorPage({ parts: [id = ""], query, signal, reload }) {
 	async function show(summary) {
 		last = summary;
 		turns.card.hidden = Boolean(summary.notWoken);
-		patch(status, !summary.notWoken && statusPill(summary.status ?? info.status));
-		patch(notes, crashOf(summary.crash), storedOf(summary), warningList(summary.warnings));
-		await Promise.all([...wide, ...narrow].filter((part) => part !== turns || !summary.notWoken).map((part) => part.update(summary)));
+		if (!isRust) info = (await describe()) ?? info;
+		patch(status, (!summary.notWoken || info.crash) && statusPill(summary.status ?? info.status));
+		// The cards of a TypeScript actor's calls say more than its warnings.
+		patch(notes, isRust && crashOf(summary.crash), storedOf(summary), isRust && warningList(summary.warnings));
+		const parts = [...wide, ...narrow].filter((part) => part !== turns || !summary.notWoken);
+		await Promise.all([...parts.map((part) => part.update(summary)), calls?.read()]);
 	}
 	const actor = { path, refresh: async () => show(await ask(`${path}/summary`)) };
-	const turns = turnsPart(actor, isRust);
-	const wide = [workflowsPart(actor), statePart(actor), ...(first.isDatabaseEnabled ? [databasePart(actor)] : []), turns];
+	const [turns, calls] = [turnsPart(actor), isRust ? undefined : callsPart(actor)];
+	const wide = [workflowsPart(actor), statePart(actor), ...(first.isDatabaseEnabled ? [databasePart(actor)] : []), ...(isRust ? [turns] : [])];
 	const timed = [schedulesPart(), queuesPart(actor)];
 	const narrow = [actionsPart(actor), ...timed, connectionsPart()];
 	await show(first);
@@ -78,12 +83,13 @@ export async function actorPage({ parts: [id = ""], query, signal, reload }) {
 	const reporting = (work) => work().then(() => patch(trouble), (error) => patch(trouble, el("p", { role: "alert", class: "refusal" }, `This page is not up to date. ${messageOf(error)}`)));
 	// Reading its turns and its status does not wake a Rust actor, and reading the rest does. So an open page lets the actor sleep.
 	async function follow() {
-		if (await turns.read()) return actor.refresh();
+		const isBusy = listed(last.warnings).some((warning) => warning.code === "turn-running");
+		if ((await turns.read()) || isBusy) return actor.refresh();
 		for (const part of timed) part.update(last);
 		const now = info.name && (await describe());
 		if (now) patch(status, statusPill(now.status));
 	}
-	if (isRust) repeat(EVERY_MS, signal, () => reporting(follow));
+	repeat(EVERY_MS, signal, calls?.read ?? (() => reporting(follow)));
 	const list = `#/actors?${new URLSearchParams({ namespace, name: info.name ?? "" })}`;
 	return [
 		heading(info.name ? [faint(info.name), " ", keyOf(info.key)] : id, status, el("button", { type: "button", class: "end", click: () => reporting(actor.refresh) }, "Refresh")),
@@ -95,7 +101,7 @@ export async function actorPage({ parts: [id = ""], query, signal, reload }) {
 				["Created", info.create_ts && time(info.create_ts)], ["Id", code(id)],
 			])),
 			el("div", { class: "sides top" },
-				el("div", { class: "rows" }, wide.map((part) => part.card)),
+				el("div", { class: "rows" }, calls?.running, calls?.failures, wide.map((part) => part.card), calls?.ended),
 				el("div", { class: "rows" }, narrow.map((part) => part.card), endCard(`actors/${encodeURIComponent(id)}?${new URLSearchParams({ namespace })}`, label, reload)))),
 	];
 }

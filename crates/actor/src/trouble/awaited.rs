@@ -1,0 +1,111 @@
+//! The calls of other actors that a turn waits for, and the last one that went wrong.
+//!
+//! Invariant: a turn that calls no actor pays nothing for this.
+
+use std::collections::BTreeMap;
+
+use clinch_types::{CallOp, Target, hosted};
+
+use crate::{Error, OutgoingCall, Turn};
+
+/// The calls of one turn.
+#[derive(Default)]
+pub(crate) struct Awaited {
+    /// The oldest is first.
+    open: BTreeMap<u64, String>,
+    begun: u64,
+    /// Since the last call began: the first one that has failed, and the first one that was dropped without an answer.
+    failed: Option<String>,
+    dropped: Option<String>,
+}
+
+/// Ends the wait for a call, also when its future is dropped.
+struct Open<'a> {
+    turn: &'a Turn,
+    number: u64,
+    is_ok: Option<bool>,
+}
+
+impl Drop for Open<'_> {
+    fn drop(&mut self) {
+        self.turn.awaited(|awaited| {
+            let awaited = awaited.get_or_insert_default();
+            let call = awaited.open.remove(&self.number);
+            match self.is_ok {
+                Some(true) => {}
+                Some(false) => awaited.failed = awaited.failed.take().or(call),
+                None => awaited.dropped = awaited.dropped.take().or(call),
+            }
+        });
+    }
+}
+
+impl Awaited {
+    /// A call as operators see it.
+    pub(crate) fn name_of(call: &OutgoingCall) -> String {
+        let action = match &call.op {
+            CallOp::Action { name, args } if name == hosted::CALL => {
+                hosted::text_in(args).unwrap_or("an action")
+            }
+            CallOp::Action { name, .. } => name,
+            CallOp::Push { queue, .. } => queue,
+            _ => "a request",
+        };
+        match &call.target {
+            Target::Id(id) => format!("`{action}` of {id}"),
+            Target::Key {
+                namespace, name, key, ..
+            } => format!("`{action}` of {namespace}/{}/{key}", hosted::shown_name(name)),
+        }
+    }
+}
+
+impl Turn {
+    /// Waits for the answer to a call with this [name](Awaited::name_of).
+    pub(crate) async fn awaiting<T>(
+        &self,
+        call: String,
+        answer: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let number = self.awaited(|awaited| {
+            let awaited = awaited.get_or_insert_default();
+            (awaited.failed, awaited.dropped) = (None, None);
+            awaited.begun += 1;
+            awaited.open.insert(awaited.begun, call);
+            awaited.begun
+        });
+        let mut open = Open {
+            turn: self,
+            number,
+            is_ok: None,
+        };
+        let result = answer.await;
+        open.is_ok = Some(result.is_ok());
+        drop(open);
+        result
+    }
+
+    /// The oldest call that the turn waits for, and the number of the others. Empty if there is none.
+    pub fn waits_for(&self) -> String {
+        let text = self.awaited(|awaited| {
+            let open = &awaited.as_ref()?.open;
+            let first = open.values().next()?;
+            Some(match open.len() - 1 {
+                0 => first.clone(),
+                others => format!("{first} and {others} more"),
+            })
+        });
+        text.unwrap_or_default()
+    }
+
+    /// The call that probably explains why the turn has failed. One without an answer explains only a timeout.
+    pub(super) fn failed_call(&self, has_timed_out: bool) -> String {
+        let text = self.awaited(|awaited| {
+            let awaited = awaited.as_ref()?;
+            let unanswered = awaited.dropped.as_ref().or(awaited.open.values().next());
+            let unanswered = unanswered.filter(|_| has_timed_out);
+            unanswered.or(awaited.failed.as_ref()).cloned()
+        });
+        text.unwrap_or_default()
+    }
+}

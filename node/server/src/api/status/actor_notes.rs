@@ -1,0 +1,58 @@
+//! The notes about stuck turns and failing actors. Each names one actor, with the next step.
+//!
+//! Not here: their order, which puts causes before consequences (`clinch_actor::trouble::Report`).
+
+use clinch_actor::trouble::{Failing, Kind, StuckTurn};
+use clinch_types::text::visible;
+
+use super::notes::{Note, counted};
+use crate::api::model::ClusterStatus;
+
+/// Notes about stuck turns, and notes about failures.
+const NOTES_MAX: usize = 4;
+
+/// The notes about the code of actors.
+pub fn of_actors(cluster: &ClusterStatus) -> Vec<Note> {
+    let report = &cluster.troubles;
+    let cannot_wake = |failing: &Failing| {
+        let mut named = cluster.cannot_wake.actors.iter();
+        failing.kind == Kind::Start.name() && named.any(|actor| actor.id == failing.actor.id)
+    };
+    let mut failing = report.failing.iter().filter(|failing| !cannot_wake(failing));
+    let mut notes = Vec::from_iter(report.stuck.iter().take(NOTES_MAX).map(of_stuck));
+    let more = (report.stuck_count as usize).saturating_sub(notes.len());
+    notes.extend(failing.by_ref().take(NOTES_MAX).map(of_failing));
+    let rest = match (more, failing.next()) {
+        (0, None) => return notes,
+        (0, Some(_)) => "further actors have failed".to_owned(),
+        (more, None) => format!("{} stuck", counted(more, "further turn")),
+        (more, Some(_)) => format!(
+            "{} stuck, and further actors have failed",
+            counted(more, "further turn")
+        ),
+    };
+    notes.push(Note::new(rest, "`clinch status --json` names more of them, in `troubles`").notice());
+    notes
+}
+
+fn of_stuck(turn: &StuckTurn) -> Note {
+    let advice = match turn.waits_for.is_empty() {
+        true => "check what that code awaits, such as a service outside the cluster",
+        false => "follow that call with `clinch actors inspect`",
+    };
+    let found = format!("actor {} is stuck: {}", turn.actor, turn.text());
+    Note::new(visible(&found).into_owned(), advice)
+}
+
+fn of_failing(failing: &Failing) -> Note {
+    let log = format!("the log of node {} has the cause", failing.node);
+    let advice = match failing.kind.as_str() {
+        _ if !failing.called.is_empty() => "look at the called actor first".to_owned(),
+        kind if kind == Kind::Workflow.name() || kind == Kind::Parked.name() => {
+            format!("{log}. `clinch workflows ls --status failed,parked` lists such runs")
+        }
+        _ => log,
+    };
+    let found = format!("actor {}: {}", failing.actor, failing.text());
+    Note::new(visible(&found).into_owned(), advice)
+}
