@@ -1,4 +1,4 @@
-//! An actor with a workflow, and the shop that its steps call.
+//! An actor with workflows, and the shop that their steps call. It tests automatic keys, and no restore sets it back.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -85,5 +85,34 @@ impl Order {
         });
         count.await?;
         w.step("ship", |s| shop("ship", s)).await
+    }
+
+    /// Has no compensation, and each failure of a step ends the run. One payment always fails at first, after its effect.
+    #[workflow]
+    async fn pay_out(w: Flow<Self>) -> Result<()> {
+        let count = w.update("count", |order, _| {
+            order.shipments += 1;
+            Ok(())
+        });
+        count.await?;
+        w.step("first", |s| shop("first", s)).attempts(1).await?;
+        w.repeat("rounds", false, |w, is_last| async move {
+            let right = w.step("right", move |s| async move {
+                let fails = is_last && s.attempt() == 1;
+                shop("right", s).await?;
+                match fails {
+                    true => Err(Error::new("shop", "down", "the shop is down")),
+                    false => Ok(()),
+                }
+            });
+            w.join(w.step("left", |s| shop("left", s)).attempts(1), right.attempts(1))
+                .await?;
+            Ok(match is_last {
+                true => ControlFlow::Break(()),
+                false => ControlFlow::Continue(true),
+            })
+        })
+        .await?;
+        w.step("last", |s| shop("last", s)).attempts(1).await
     }
 }

@@ -31,7 +31,7 @@ const fn bug(name: &'static str, what: &'static str) -> Bug {
 }
 
 /// All planted bugs.
-pub const BUGS: [Bug; 85] = [
+pub const BUGS: [Bug; 87] = [
     bug(
         "stale-read",
         "reads are answered without a lease or a round of the quorum",
@@ -325,6 +325,10 @@ pub const BUGS: [Bug; 85] = [
         "the commit that ends a round of a workflow's loop leaves the records of the round",
     ),
     bug(
+        "resume-starts-anew",
+        "the command that continues a failed workflow starts a new run",
+    ),
+    bug(
         "purge-too-slow",
         "a shard deletes the records of one destroyed actor with each tick",
     ),
@@ -452,6 +456,13 @@ pub const BUGS: [Bug; 85] = [
         ..bug(
             "keys-without-causes",
             "keys for side effects come from counters, ids and random numbers, as in release 0.1.1",
+        )
+    },
+    Bug {
+        faults: &[Fault::NamespaceRestore],
+        ..bug(
+            "payment-named-by-row",
+            "the shop names a payment by the row id of its sale",
         )
     },
     Bug {

@@ -5,6 +5,7 @@
 
 use std::io::{IsTerminal as _, Write as _, stderr, stdout};
 
+use clinch_server::internal::log;
 use clinch_types::text;
 use unicode_width::UnicodeWidthStr as _;
 
@@ -12,6 +13,7 @@ use super::exit::Outcome;
 
 /// Writes text to stdout. It is no error when the reader of the output has ended, as in `clinch shards | head`.
 pub fn print(lines: &str) -> Outcome {
+    log::flush();
     let mut out = stdout().lock();
     let lines = text::visible_but(lines, |c| matches!(c, '\n' | '\t'));
     match writeln!(out, "{lines}").and_then(|()| out.flush()) {
@@ -25,10 +27,19 @@ pub(crate) fn announce(lines: &str) {
     let _ = print(lines);
 }
 
-/// Writes text to stderr. Errors are ignored.
+/// Writes text to stderr, behind the lines of the log so far. Errors are ignored.
 pub fn say(lines: &str) {
+    log::flush();
     let lines = text::visible_but(lines, |c| matches!(c, '\n' | '\t'));
     let _ = writeln!(stderr().lock(), "{lines}");
+}
+
+/// Asks a question on stderr. Returns whether the next line of stdin says yes.
+pub(crate) fn is_confirmed(question: &str) -> Outcome<bool> {
+    say(&format!("{question} Type yes to go on:"));
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer)?;
+    Ok(matches!(&*answer.trim().to_lowercase(), "y" | "yes"))
 }
 
 /// Formats rows as a table. Columns of numbers are aligned to the right. Line breaks in cells are escaped.

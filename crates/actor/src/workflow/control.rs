@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::operations::bounded;
 use super::records::{self, Failure, Head, History, Kind, Phase, Progress};
+use super::resume::FailedRun;
 use super::runs::nudge;
 use super::{GROUP, Workflow, ids, view};
 use crate::context::start_keys::OF_KEYED_START;
@@ -44,7 +45,12 @@ pub(super) enum Command {
     /// Begins a run with these arguments, which are CBOR in a byte string.
     Start(Any),
     Cancel,
+    /// After a failure, begins a new run.
     Retry,
+    /// As `Retry`, but a failed run continues. Release 0.1.2 refuses it, and `Plan`.
+    Resume,
+    /// Says what these two would do with a failed run.
+    Plan,
     Discard,
     /// The schedule is due.
     Wake,
@@ -176,7 +182,34 @@ fn end_pauses(turn: &Arc<Turn>, name: &str) -> Result<bool, Error> {
     Ok(has_paused)
 }
 
-/// Executes a command other than `Start`. Returns whether it has changed anything.
+/// Opens the failed operations of a run again.
+fn reopen(turn: &Arc<Turn>, workflow: &Workflow, head: &Head) -> Result<(), Error> {
+    let name = &*workflow.run;
+    let changes = FailedRun::read(turn, workflow, head)?.changes().map_err(|why| {
+        let message =
+            format!("{name} cannot continue: {why}. Only a new run is possible, which repeats all steps");
+        Error::new(GROUP, "cannot_resume", message)
+    })?;
+    changes.into_iter().try_for_each(|(path, record)| {
+        turn.record(Effect::Kv(
+            records::record_key(name, &path),
+            Some(records::encode(&record)?),
+        ))
+    })
+}
+
+/// Executes `Plan`. The reply is null unless the run has failed.
+fn plan_of_retry(turn: &Arc<Turn>, name: &str) -> Result<Vec<u8>, Error> {
+    let plan = match Head::read(turn, name)? {
+        Some(head) if matches!(head.phase, Phase::Failed(_)) => {
+            Some(FailedRun::read(turn, &find(turn, name)?, &head)?.plan())
+        }
+        _ => None,
+    };
+    cbor::to_vec(&plan)
+}
+
+/// Executes a command other than `Start` and `Plan`. Returns whether it has changed anything.
 fn change(turn: &Arc<Turn>, name: &str, command: &Command) -> Result<bool, Error> {
     // A run whose workflow this code lacks can still be cancelled or discarded, and keeps its schedule.
     let workflow = find(turn, name);
@@ -184,16 +217,20 @@ fn change(turn: &Arc<Turn>, name: &str, command: &Command) -> Result<bool, Error
         return workflow.map(|_| false);
     };
     match (command, &head.phase) {
-        (Command::Retry, Phase::Failed(_)) => {
+        (Command::Resume, Phase::Failed(_)) if !clinch_types::planted!("resume-starts-anew") => {
+            reopen(turn, &find(turn, name)?, &head)?;
+            head.phase = Phase::Running;
+        }
+        (Command::Retry | Command::Resume, Phase::Failed(_)) => {
             let arguments = Kv::new(turn).get_bytes(records::arguments_key(name))?;
             return start(turn, name, arguments.unwrap_or_default().into()).map(|_| true);
         }
         (_, Phase::Done(_) | Phase::Failed(_))
         | (Command::Cancel, Phase::Undoing(_))
-        | (Command::Start(_), _) => return Ok(false),
+        | (Command::Start(_) | Command::Plan, _) => return Ok(false),
         (Command::Wake, _) => {}
-        (Command::Retry, _) if end_pauses(turn, name)? || head.parked.is_some() => {}
-        (Command::Retry, _) => return Ok(false),
+        (Command::Retry | Command::Resume, _) if end_pauses(turn, name)? || head.parked.is_some() => {}
+        (Command::Retry | Command::Resume, _) => return Ok(false),
         (Command::Cancel, Phase::Running) => head.phase = Phase::Undoing(Failure::cancelled(name)),
         (Command::Discard, _) => head.discard(name),
     }
@@ -219,6 +256,7 @@ pub(crate) fn command(turn: &Arc<Turn>, mut args: Args) -> Result<Vec<u8>, Error
         Command::Start(_) => Err(Error::invalid_request(
             "the arguments of a workflow are a byte string",
         )),
+        Command::Plan => plan_of_retry(turn, &name),
         command => cbor::to_vec(&change(turn, &name, &command)?),
     }
 }
@@ -267,13 +305,16 @@ pub(crate) fn runs(turn: &Arc<Turn>, mut args: Args) -> Result<Vec<u8>, Error> {
     cbor::encode_around(&view::latest(turn, only.as_deref())?)
 }
 
-/// Whether this call only shows, cancels, retries or discards runs. It runs no code of the application, so a paused actor takes it.
+/// Whether this call only shows, cancels, retries or discards runs. It runs no step and no action, so a paused actor takes it.
 pub fn is_workflow_repair(action: &str, args: &[u8]) -> bool {
     let command = || cbor::from_slice::<(String, Command)>(args);
     action == RUNS
         || action == COMMAND
             && matches!(
                 command(),
-                Ok((_, Command::Cancel | Command::Retry | Command::Discard))
+                Ok((
+                    _,
+                    Command::Cancel | Command::Retry | Command::Resume | Command::Plan | Command::Discard
+                ))
             )
 }

@@ -18,6 +18,7 @@ use super::operations::{Attempt, Inbox, Policy, StepFn};
 use super::records::{INSIDE, Kind};
 use super::run::{Run, Undo, UpdateFn};
 use crate::define::typed::unique;
+use crate::trace::CodeSpan;
 use crate::{Actor, BoxFuture, Ctx, Error, IntoWallMs, cbor};
 
 /// The context of a workflow of an `A`. Cheap to clone.
@@ -35,10 +36,12 @@ use crate::{Actor, BoxFuture, Ctx, Error, IntoWallMs, cbor};
 /// #[clinch::actor]
 /// impl Order {
 ///     #[workflow]
-///     async fn pay(w: Flow<Self>) -> Result<()> {
+///     async fn pay(w: Flow<Self>, order_id: String) -> Result<()> {
 ///         // Declare the compensation first: a step can fail after it has taken effect.
-///         w.on_failure("refund", |s| refund(s.key_of("charge")));
-///         w.step("charge", |s| charge(s.key())).attempts(4).await?;
+///         let refund_key = format!("refund-{order_id}");
+///         w.on_failure("refund", move |_| refund(refund_key.clone()));
+///         // The key names the job, so the order is charged once even across a restore.
+///         w.step("charge", |_| charge(format!("charge-{order_id}"))).attempts(4).await?;
 ///         w.update("paid", |order, _| { order.is_paid = true; Ok(()) }).await
 ///     }
 /// }
@@ -207,7 +210,7 @@ impl<A> Flow<A> {
 
 impl<A: Actor> Flow<A> {
     /// Runs `work` at least once, and records its result once. An error is tried again after a growing pause, ten times in all;
-    /// [`Error::user`] is final. Its calls of actors count once. Pass [`Step::key`] to any other system that it calls.
+    /// [`Error::user`] is final. Its calls of actors count once. Give any other system an idempotency key: see [`Step::key`].
     pub fn step<'a, T, F, W>(&self, name: impl Into<String>, mut work: F) -> StepCall<'a, T>
     where
         T: Serialize + DeserializeOwned + Send + 'static,
@@ -219,8 +222,11 @@ impl<A: Actor> Flow<A> {
             name: name.into(),
             policy: Policy::default(),
             work: Box::new(move |attempt| {
-                let work = work(Step::new(attempt)).into_future();
-                Box::pin(async move { work.await.map(|value| cbor::to_vec(&value)) })
+                let (step, span) = Step::begin(attempt);
+                let work = work(step).into_future();
+                span.around(Box::pin(
+                    async move { work.await.map(|value| cbor::to_vec(&value)) },
+                ))
             }),
             result: PhantomData,
         }
@@ -238,8 +244,9 @@ impl<A: Actor> Flow<A> {
             return self.run.park(&why);
         }
         let work: StepFn<'static> = Box::new(move |attempt| {
-            let work = work(Step::new(attempt)).into_future();
-            Box::pin(async move { work.await.map(|_| cbor::to_vec(&())) })
+            let (step, span) = Step::begin(attempt);
+            let work = work(step).into_future();
+            span.around(Box::pin(async move { work.await.map(|_| cbor::to_vec(&())) }))
         });
         let work = Arc::new(work.into());
         self.run.state().undos.push(Undo {
@@ -301,7 +308,7 @@ pub struct Step<A> {
 }
 
 impl<A: Actor> Step<A> {
-    fn new(attempt: Attempt) -> Self {
+    fn begin(attempt: Attempt) -> (Self, CodeSpan) {
         let salt = attempt.run.state().salt_at(&attempt.path);
         let session = SessionId(salt.key(&attempt.turn.actor, &attempt.path));
         let context = Ctx::new(
@@ -312,11 +319,14 @@ impl<A: Actor> Step<A> {
         if salt.is_cause {
             context.turn().use_stable_keys();
         }
-        Self { context, attempt }
+        let name = || super::records::shown(&attempt.path);
+        let span = CodeSpan::of_step(context.turn(), name, attempt.number);
+        (Self { context, attempt }, span)
     }
 
     /// The idempotency key of this step: 32 hexadecimal digits. It is the same in each attempt, and differs between actors, runs,
-    /// rounds and names. After a restore, it is the same if the run and its messages have the same causes.
+    /// rounds and names. After a restore, it is the same only if the run and its messages have the same causes. So for an effect that
+    /// must happen once across a restore, name the job instead, and never by a counter or row id.
     pub fn key(&self) -> String {
         format!("{:032x}", self.context.request_id().session.0)
     }

@@ -136,9 +136,18 @@ impl<R> FlowHandle<R> {
     }
 
     /// Ends the pauses between attempts, replays a parked run, or starts a new run with the arguments of one that has failed.
-    /// Returns `false` if there is nothing to retry.
+    /// Returns `false` if there is nothing to retry. A new run repeats all steps with new keys, which [`FlowHandle::resume`] avoids.
     pub fn retry(&self) -> Call<bool> {
         self.command(Command::Retry)
+    }
+
+    /// Continues a run that has failed at its failed step, which keeps its key and gets its attempts again. Finished steps do not run
+    /// again. For an unfinished run it is the same as [`FlowHandle::retry`]. Returns `false` if there is nothing to continue.
+    ///
+    /// The call fails with `workflow.cannot_resume` if steps of `on_failure` have run, if the run has not ended with a failed operation,
+    /// or if the code no longer fits its records.
+    pub fn resume(&self) -> Call<bool> {
+        self.command(Command::Resume)
     }
 
     /// Ends the run without the steps of `on_failure`: for a parked run that no code can continue. Returns `false` if it has ended.

@@ -18,6 +18,7 @@ mod keys;
 mod operations;
 mod records;
 pub(crate) mod replay;
+mod resume;
 mod run;
 pub(crate) mod runs;
 pub(crate) mod view;

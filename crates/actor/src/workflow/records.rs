@@ -183,7 +183,8 @@ pub(super) struct Record {
     /// The attempts of a step, the finished rounds of a loop, the winning branch of a race, or 1 for the sleep of a deadline.
     /// Before layout 8, the id of a message that a restored actor has received.
     pub(super) count: u64,
-    /// The version of the code with which the current round of a loop began, or the attempts of a step that the engine has delayed.
+    /// The version of the code with which the current round of a loop began, or the attempts of a step that do not count: those that the
+    /// engine has delayed, and those before its run was continued.
     pub(super) version: u32,
     /// The result, the message, or the value of a loop, as CBOR. A `receive` that has timed out has none.
     pub(super) value: Option<Vec<u8>>,
@@ -195,7 +196,7 @@ pub(super) struct Record {
 }
 
 /// The records of one run by their paths, and their size.
-#[derive(Default)]
+#[derive(Default, Clone)]
 pub(super) struct History {
     records: BTreeMap<String, (Record, usize)>,
     bytes: usize,

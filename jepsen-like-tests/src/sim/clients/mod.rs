@@ -11,6 +11,7 @@ pub(crate) mod crowd;
 pub(crate) mod failed_sends;
 pub(crate) mod listeners;
 pub(crate) mod orders;
+mod payouts;
 mod repeating;
 pub(crate) mod restores;
 pub(crate) mod roles;

@@ -12,6 +12,7 @@ use clinch::{Cluster, Error};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
+use super::payouts;
 use crate::actors::{Order, Shop};
 use crate::sim::Broken;
 use crate::sim::nemesis::Nemesis;
@@ -19,6 +20,8 @@ use crate::sim::nemesis::Nemesis;
 const CALL_MAX: Duration = Duration::from_secs(20);
 /// Time in which all orders must end. It is shorter than the minute after which a schedule would wake a forgotten one.
 const END_MAX: Duration = Duration::from_secs(30);
+/// One payout begins with so many orders.
+const ORDERS_PER_PAYOUT: u64 = 7;
 const SHIPPED: [&str; 5] = ["reserve", "charge", "pack", "pack", "ship"];
 const UNDONE: [&str; 4] = ["reserve", "charge", "refund", "release"];
 
@@ -66,6 +69,10 @@ impl Orders {
             pause
         };
         let machine = sim.machine(through);
+        if number.is_multiple_of(ORDERS_PER_PAYOUT) {
+            sim.world()
+                .spawn(machine, payouts::start(cluster.clone(), payouts::FIRST + number));
+        }
         sim.world().spawn(machine, async move {
             if cluster
                 .get::<Order>(number)
@@ -87,7 +94,13 @@ impl Orders {
     /// The orders that exist for certain.
     fn known(&self) -> BTreeSet<u64> {
         let mut known = self.placed.lock().clone();
-        known.extend(self.shop.0.lock().keys());
+        known.extend(
+            self.shop
+                .0
+                .lock()
+                .keys()
+                .filter(|number| **number < payouts::FIRST),
+        );
         known
     }
 
@@ -111,7 +124,7 @@ impl Orders {
         })
     }
 
-    /// A31.
+    /// A31, and A44 for the payouts.
     pub(in crate::sim) fn end(
         &self,
         sim: &mut Simulation,
@@ -144,6 +157,8 @@ impl Orders {
             law: "A31 an order ends shipped or wholly undone (G1, G5)".into(),
             text,
         }));
+        let payouts = payouts::end(sim, &self.shop, broken)?;
+        nemesis.fired.add("workflow-continued", payouts);
         Ok(())
     }
 }

@@ -4,7 +4,7 @@ use clinch_types::WallMs;
 use clinch_types::find::{Found, Query, Run, RunFilter};
 use serde_json::{Value, json};
 
-use super::{Row, Search, cell, runs};
+use super::{Row, Search, cell, retry, runs};
 use crate::exit::Outcome;
 
 /// List, cancel, retry and discard the runs of workflows
@@ -37,11 +37,13 @@ enum Command {
         after_help = "The actor may be paused.\n\nExample:\n  clinch workflows cancel purchase 17 --workflow fulfil"
     )]
     Cancel(runs::Args),
-    /// Skip the backoff of a run, or try a parked or failed one again
+    /// Continue a failed or parked run, or skip its backoff
     #[command(
-        after_help = "The actor may be paused.\n\nExample:\n  clinch workflows retry purchase 17 --workflow fulfil"
+        after_help = "A failed run continues at its failed step. If a Rust run cannot, as after its compensation, the command\n\
+        lists the steps that would run again, and starts a new run. At a terminal it asks first. The actor may be paused.\n\n\
+        Example:\n  clinch workflows retry purchase 17 --workflow fulfil"
     )]
-    Retry(runs::Args),
+    Retry(retry::Args),
     /// End a run without compensation
     #[command(
         after_help = "The actor may be paused.\n\nExample:\n  clinch workflows discard purchase 17 --workflow fulfil"
@@ -67,7 +69,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             search,
         } => (name, status, workflow, search),
         Command::Cancel(args) => return Box::pin(args.run("cancel")).await,
-        Command::Retry(args) => return Box::pin(args.run("retry")).await,
+        Command::Retry(args) => return Box::pin(args.run()).await,
         Command::Discard(args) => return Box::pin(args.run("discard")).await,
     };
     let workflows = Some(RunFilter {

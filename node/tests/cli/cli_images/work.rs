@@ -51,8 +51,26 @@ fn pending_work_is_listed_and_is_dropped_or_repaired_in_a_pause() {
         assert_eq!(count(status).trim(), runs, "{command}");
     }
     site.output("namespaces resume default", 0);
-    site.until_steps("a", &["release"]);
+    site.until_steps("a", &["reserve", "charge", "refund", "release"]);
     site.until_steps("dropped", &["reserve", "charge"]);
+    wait_until("the end", || (count("cancelled").trim() == "1").then_some(()));
+
+    let repeats = "these steps run again:\n  reserve\n  charge\n";
+    site.fails(
+        "workflows retry purchase dropped --dry-run",
+        0,
+        "fulfil continues where",
+    );
+    site.fails("workflows retry purchase dropped --new-run --dry-run", 0, repeats);
+    site.fails(
+        "workflows retry purchase a --continue-only",
+        1,
+        "`on_failure` have run",
+    );
+    assert_eq!(count("running").trim(), "0");
+    // A script is not asked.
+    site.fails("workflows retry purchase a", 0, repeats);
+    site.until_steps("a", &["reserve", "charge"]);
 }
 
 #[test]

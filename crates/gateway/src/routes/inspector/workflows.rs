@@ -16,13 +16,13 @@ use crate::http::response::json_of;
 
 /// Takes no arguments, and returns the latest run of each workflow.
 const RUNS: &str = "$workflowRuns";
-/// Takes the name of a workflow and a command, and returns whether that has changed anything.
+/// Takes the name of a workflow and a command, and returns whether that has changed anything. `plan` returns a plan.
 const COMMAND: &str = "$workflow";
 
 /// The command in a path below `/inspector/`.
 pub(super) fn command_in(path: &str) -> Option<&str> {
     let command = path.strip_prefix("workflow/")?;
-    ["retry", "cancel", "discard"]
+    ["retry", "resume", "restart", "plan", "cancel", "discard"]
         .contains(&command)
         .then_some(command)
 }
@@ -57,15 +57,34 @@ pub(super) async fn command(actor: &Inspected<'_>, command: &str, body: Body) ->
     let body = actor.gateway.bodies.read(body, ACTION_MAX).await?;
     let name = value(&body.bytes, "name")?
         .ok_or_else(|| HttpError::malformed("the body has no \"name\" of a workflow"))?;
-    // An array of two, whose second item is a short text.
-    let args = [
-        &[0x82][..],
-        &name,
-        &[0x60 | command.len() as u8],
-        command.as_bytes(),
-    ]
-    .concat();
-    match call(actor, COMMAND, args).await? {
+    let send = async |command: &str| {
+        // An array of two, whose second item is a short text.
+        let args = [
+            &[0x82][..],
+            &name,
+            &[0x60 | command.len() as u8],
+            command.as_bytes(),
+        ]
+        .concat();
+        call(actor, COMMAND, args).await
+    };
+    // To an actor, `retry` means a new run after a failure.
+    let output = match command {
+        "restart" => send("retry").await,
+        "retry" => match send("resume").await {
+            // An owner of an earlier release does not know the command.
+            Err(error)
+                if error.error().is("workflow", "cannot_resume")
+                    || error.error().is(group::ACTOR, code::INVALID_REQUEST) =>
+            {
+                send("retry").await
+            }
+            output => output,
+        },
+        command => send(command).await,
+    };
+    match output? {
+        Some(plan) if command == "plan" => Ok(json_of(&json!({ "ok": true, "plan": plan }))),
         Some(is_changed) => Ok(json_of(&json!({ "ok": true, "changed": is_changed }))),
         None => Err(HttpError::new(
             "workflow",

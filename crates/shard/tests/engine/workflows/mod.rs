@@ -1,12 +1,14 @@
 //! Workflows: their operations, power cuts, changed code, and random programs.
 
 mod changes;
+mod frozen_keys;
 mod full_disk;
 mod keys;
 mod operations;
 mod orders;
 mod programs;
 mod repeated_starts;
+mod resume;
 mod shop;
 
 use std::cell::RefCell;
@@ -31,10 +33,12 @@ thread_local! {
 /// The world outside. A call that fails has had its effect all the same.
 async fn outside(name: impl Into<String>, key: String) -> Result<()> {
     let name = name.into();
-    let failing = FAILING.with_borrow(|failing| failing.iter().position(|failing| *failing == name));
-    CALLS.with_borrow_mut(|calls| calls.push((name, key)));
+    let place = || FAILING.with_borrow(|failing| failing.iter().position(|failing| *failing == name));
+    let fails = place().is_some();
+    CALLS.with_borrow_mut(|calls| calls.push((name.clone(), key)));
     tokio::time::sleep(Duration::from_millis(10)).await;
-    match failing {
+    // Other branches may have failed meanwhile.
+    match place().filter(|_| fails) {
         Some(index) => Err(Error::internal(
             FAILING.with_borrow_mut(|failing| failing.remove(index)),
         )),

@@ -3,10 +3,12 @@
 import { during, outcome, sure } from "./controls.js";
 import { bar, card, el, empty, facts, faint, numbers, optional, pill, table } from "./dom.js";
 import { duration, listed, plain, time } from "./format.js";
-import { ask } from "./gateway.js";
+import { ask, messageOf } from "./gateway.js";
 
 /** @type {Record<string, string>} */
 const TONES = { done: "good", running: "notice", waiting: "notice", undoing: "warning", failed: "critical", parked: "critical" };
+/** Steps that a question names. */
+const NAMED_MAX = 20;
 
 /**
  * The operations of a run, each with a bar from its beginning to its end.
@@ -38,6 +40,20 @@ function timeline(run) {
 }
 
 /**
+ * The command that retries a run, and the question before it.
+ * @param {string} name
+ * @param {any} plan Null unless the run has failed.
+ * @returns {[string, string?]}
+ */
+function retryOf(name, plan) {
+	if (!plan) return ["resume"];
+	if (!plan.whyNewRun) return ["resume", `Continue ${name} ${plan.failed.length ? `at ${plan.failed.join(", ")}` : "where it has stopped"}? Finished steps do not run again.`];
+	const more = plan.repeated.length + plan.omitted - NAMED_MAX;
+	const steps = plan.repeated.length ? ` These steps run again: ${plan.repeated.slice(0, NAMED_MAX).join(", ")}${more > 0 ? `, and ${more} more` : ""}.` : "";
+	return ["restart", `${name} cannot continue: ${plan.whyNewRun}. Start a new run, with new automatic keys?${steps}`];
+}
+
+/**
  * @param {import("./types.js").Inspected} actor
  * @returns {import("./types.js").Part}
  */
@@ -47,14 +63,25 @@ export function workflowsPart({ path, refresh }) {
 	/**
 	 * @param {string} name Of the workflow.
 	 * @param {string} command
+	 */
+	const send = (name, command) => ask(`${path}/workflow/${command}`, { method: "POST", body: JSON.stringify({ name }) });
+	/**
+	 * @param {string} name Of the workflow.
+	 * @param {string} command
 	 * @param {string} label
 	 * @param {string} [question]
 	 */
 	function button(name, command, label, question) {
 		const made = el("button", { type: "button", class: question && "danger" }, label);
+		/** @returns {Promise<[string, string?]>} */
+		const retry = () => send(name, "plan").then(({ plan }) => retryOf(name, plan), (error) => {
+			if (!messageOf(error).includes(" actor.invalid_request: ")) throw error;
+			return ["retry", `The node of this actor runs an earlier release. If ${name} has failed, all its steps run again, with new automatic keys. Retry it?`];
+		});
 		made.addEventListener("click", () => during(made, said, async () => {
-			if (question && !(await sure(question, label))) return "";
-			const { changed } = await ask(`${path}/workflow/${command}`, { method: "POST", body: JSON.stringify({ name }) });
+			const [sent, asked] = command === "retry" ? await retry() : [command, question];
+			if (asked && !(await sure(asked, label))) return "";
+			const { changed } = await send(name, sent);
 			await refresh();
 			return changed ? "Accepted." : `There is nothing to ${command}.`;
 		}));
@@ -67,7 +94,6 @@ export function workflowsPart({ path, refresh }) {
 	function runOf(run, isRust) {
 		/** @param {...string} all */
 		const is = (...all) => all.includes(run.status);
-		const again = is("failed", "cancelled") ? `Start ${run.name} again, with the same arguments? All its steps run again.` : undefined;
 		return el("div", {},
 			facts([
 				["Workflow", [run.name, " ", isRust && faint(`version ${run.version}`)]], ["Status", pill(run.status, TONES[run.status])], ["Began", run.beganMs && time(run.beganMs)],
@@ -75,7 +101,7 @@ export function workflowsPart({ path, refresh }) {
 			]),
 			timeline(run),
 			isRust && el("div", { class: "buttons" },
-				!is("done") && button(run.name, "retry", "Retry", again),
+				!is("done") && button(run.name, "retry", "Retry"),
 				is("running", "parked") && button(run.name, "cancel", "Cancel the run", `Cancel ${run.name}, and undo its steps?`),
 				is("parked", "undoing") && button(run.name, "discard", "Discard", `End ${run.name} without undoing its steps?`)));
 	}

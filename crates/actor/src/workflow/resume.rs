@@ -1,0 +1,196 @@
+//! Continues a failed run: opens its failed operations again, and keeps all other records with their results and keys.
+//!
+//! Invariant: a failure that a later operation has followed stays recorded. Replays decide that, because a `join` records nothing.
+//! The changed records are those of a run that waits for its next attempt, so earlier releases continue it, too.
+//! Not here: the command that writes them, and new runs (`control`).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use clinch_types::WallMs;
+use serde::Serialize;
+
+use super::Workflow;
+use super::deadline::is_deadline;
+use super::records::{self, Head, History, INSIDE, Kind, Progress, Record, UNDO, shown};
+use super::replay::{Execution, Output};
+use super::run::Run;
+use crate::{Error, Kv, Turn};
+
+/// Replays that search for the operations to open. The newest are tried first, and any others stay failed.
+const REPLAYS_MAX: usize = 48;
+/// Names in each list of a [`Plan`].
+const NAMES_MAX: usize = 100;
+
+const UNDONE: &str = "its steps of `on_failure` have run";
+const FOLLOWED: &str =
+    "it has ended with an error of its own, or other operations have followed its failed step";
+
+/// What a retry of a failed run would do.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Plan {
+    began_ms: u64,
+    /// Why the run cannot continue.
+    why_new_run: Option<String>,
+    /// The failed operations at which it continues.
+    failed: Vec<String>,
+    /// The steps, updates and finished rounds that a new run repeats, and the number of those that are not named.
+    repeated: Vec<String>,
+    omitted: usize,
+    /// The messages that it has taken, and that a new run does not get.
+    messages: usize,
+}
+
+/// A run that has failed, or was cancelled or discarded.
+pub(super) struct FailedRun<'a> {
+    workflow: &'a Workflow,
+    head: &'a Head,
+    history: History,
+    arguments: Vec<u8>,
+    now: WallMs,
+}
+
+/// The paths of the operations around this one.
+fn around(path: &str) -> impl Iterator<Item = &str> {
+    let path = path.trim_start_matches(UNDO);
+    path.match_indices(INSIDE).map(|(end, _)| &path[..end])
+}
+
+fn has_expired(record: &Record) -> bool {
+    is_deadline(record) && record.progress == Progress::Failed
+}
+
+impl<'a> FailedRun<'a> {
+    pub(super) fn read(turn: &Arc<Turn>, workflow: &'a Workflow, head: &'a Head) -> Result<Self, Error> {
+        let arguments = Kv::new(turn).get_bytes(records::arguments_key(&workflow.run))?;
+        Ok(Self {
+            workflow,
+            head,
+            history: History::read(turn, &workflow.run)?,
+            arguments: arguments.unwrap_or_default().into(),
+            now: turn.now,
+        })
+    }
+
+    /// The records with which the run continues, or why it cannot.
+    pub(super) fn changes(&self) -> Result<Vec<(String, Record)>, String> {
+        self.last_failures().map(|paths| self.opened(&paths))
+    }
+
+    pub(super) fn plan(&self) -> Plan {
+        let mut recorded = Vec::from_iter(self.history.iter());
+        recorded.sort_by_key(|(_, record)| record.position);
+        let mut repeated = recorded.iter().filter_map(|(path, record)| match record.kind {
+            Kind::Step | Kind::Update => Some(shown(path)),
+            Kind::Repeat if record.count > 0 => {
+                Some(format!("{} (finished rounds: {})", shown(path), record.count))
+            }
+            _ => None,
+        });
+        let is_message = |record: &Record| record.kind == Kind::Receive && record.value.is_some();
+        let opened = self.last_failures();
+        let failed = opened.iter().flatten().take(NAMES_MAX);
+        Plan {
+            began_ms: self.head.began.0,
+            failed: failed.map(|path| shown(path)).collect(),
+            why_new_run: opened.err(),
+            repeated: repeated.by_ref().take(NAMES_MAX).collect(),
+            omitted: repeated.count(),
+            messages: recorded.iter().filter(|(_, record)| is_message(record)).count(),
+        }
+    }
+
+    fn is_in_expired_deadline(&self, path: &str) -> bool {
+        around(path).any(|outer| self.history.get(outer).is_some_and(has_expired))
+    }
+
+    /// The failed operations that nothing has followed, in their order.
+    fn last_failures(&self) -> Result<Vec<&str>, String> {
+        let undone = Vec::from_iter(
+            self.history
+                .iter()
+                .filter(|(_, record)| record.kind == Kind::Undo),
+        );
+        // The function may have gone on after a deadline that has undone its own branch.
+        if undone.iter().any(|(path, _)| !self.is_in_expired_deadline(path)) {
+            return Err(UNDONE.to_owned());
+        }
+        let (output, has_undos) = self.replay(&[])?;
+        // Before layout 8, a step of `on_failure` has no record while it runs.
+        if has_undos && self.head.is_cause.0.is_none() {
+            return Err("its steps of `on_failure` may have begun".to_owned());
+        }
+        if !matches!(output, Some(Err(_))) {
+            // It was stopped from outside, or this code goes on after the failure.
+            return Ok(Vec::new());
+        }
+        let mut failed = Vec::from_iter(self.history.iter().filter(|(path, record)| {
+            record.progress == Progress::Failed
+                && !self.is_in_expired_deadline(path)
+                && !self
+                    .history
+                    .paths_from(&format!("{path}{INSIDE}"))
+                    .any(|inner| inner.starts_with(UNDO))
+        }));
+        failed.sort_by_key(|(_, record)| record.position);
+        let failed = Vec::from_iter(failed.into_iter().map(|(path, _)| path.as_str()));
+        let (mut groups, mut open) = (vec![&failed[..]], Vec::new());
+        for _ in 0..REPLAYS_MAX {
+            let Some(group) = groups.pop() else { break };
+            let tried = [group, &open].concat();
+            if matches!(self.replay(&tried), Ok((None, _))) {
+                open = tried;
+            } else if group.len() > 1 {
+                groups.extend(group.chunks(group.len().div_ceil(2)));
+            }
+        }
+        match (open.is_empty(), undone.is_empty()) {
+            (false, _) => Ok(open),
+            (true, true) => Err(FOLLOWED.to_owned()),
+            (true, false) => Err(UNDONE.to_owned()),
+        }
+    }
+
+    /// The records that change if these operations are opened. Each deadline that then runs gets its whole time again.
+    fn opened(&self, paths: &[&str]) -> Vec<(String, Record)> {
+        let open = BTreeSet::from_iter(paths.iter().flat_map(|path| around(path).chain([*path])));
+        let changed = self.history.iter().filter_map(|(path, record)| {
+            let is_open = open.contains(path.as_str());
+            let was_running = record.progress == Progress::Unfinished && record.error.is_none();
+            let mut record = match record.kind {
+                Kind::Sleep if is_deadline(record) && (is_open || was_running) => {
+                    let time = record.until?.0.saturating_sub(record.began.0);
+                    Record {
+                        began: self.now,
+                        until: Some(WallMs(self.now.0.saturating_add(time))),
+                        error: None,
+                        ..record.clone()
+                    }
+                }
+                // The attempts keep their numbers, which are in the keys of some calls. Those so far no longer count.
+                Kind::Step if is_open => Record {
+                    version: record.count.try_into().unwrap_or(u32::MAX),
+                    ..record.clone()
+                },
+                Kind::Update if is_open => record.clone(),
+                _ => return None,
+            };
+            (record.progress, record.ended) = (Progress::Unfinished, None);
+            Some((path.clone(), record))
+        });
+        changed.collect()
+    }
+
+    /// Replays the run with these operations open. Returns its output if it ends, and whether it has declared steps of `on_failure`.
+    fn replay(&self, open: &[&str]) -> Result<(Option<Output>, bool), String> {
+        let mut history = self.history.clone();
+        for (path, record) in self.opened(open) {
+            history.insert(path, record, 0);
+        }
+        let mut execution = Execution::new(Run::new(self.workflow, self.head, history));
+        let output = execution.replay(self.workflow, self.head, &self.arguments)?;
+        let has_undos = !execution.run.state().undos.is_empty();
+        Ok((output, has_undos))
+    }
+}

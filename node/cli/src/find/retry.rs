@@ -1,0 +1,156 @@
+//! `clinch workflows retry`: continues a failed run, or else says what a new run repeats, and starts that.
+//!
+//! Invariant: no new run starts before its notice. Only a person at a terminal is asked, so scripts go on.
+
+use std::io::{IsTerminal as _, stdin, stdout};
+
+use clinch_types::text::visible;
+use clinch_types::{code, group};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::runs::{self, Chosen};
+use crate::exit::{Failure, Outcome};
+use crate::terminal::{is_confirmed, say};
+use crate::typed::read;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    #[command(flatten)]
+    run: runs::Args,
+    /// Say what would run, but change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Fail if only a new run is possible
+    #[arg(long, conflicts_with = "new_run")]
+    continue_only: bool,
+    /// Start a new run of a failed Rust workflow, although it could continue
+    #[arg(long)]
+    new_run: bool,
+    /// Do not ask before a new run
+    #[arg(long)]
+    yes: bool,
+}
+
+/// What an actor says of its failed run.
+#[derive(Default, PartialEq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Plan {
+    began_ms: u64,
+    why_new_run: Option<String>,
+    failed: Vec<String>,
+    repeated: Vec<String>,
+    omitted: usize,
+    messages: usize,
+}
+
+impl Plan {
+    /// `None` unless the run has failed. Also returns whether the actor knows other commands than `retry`.
+    async fn of(run: &Chosen<'_>) -> Outcome<(Option<Self>, bool)> {
+        let failed = run.listed.as_ref();
+        let failed = failed.filter(|run| ["failed", "cancelled"].contains(&&*run.status));
+        if run.is_hosted {
+            return Ok((failed.map(|_| Self::default()), false));
+        }
+        match run.ask("plan").await {
+            Ok(answer) => return Ok((read(&answer["plan"])?, true)),
+            // The answers of a gateway, and of an owner, of an earlier release.
+            Err(error)
+                if error.code == "method_not_allowed" || error.is(group::ACTOR, code::INVALID_REQUEST) => {}
+            Err(error) => return Err(error.into()),
+        }
+        let entries = failed.into_iter().flat_map(|run| &run.entries);
+        let repeated = entries
+            .filter(|entry| matches!(entry["kind"].as_str(), Some("step" | "update" | "repeat")))
+            .filter_map(|entry| entry["name"].as_str().map(str::to_owned));
+        let plan = Self {
+            why_new_run: Some("a node runs an earlier release, which cannot continue failed runs".to_owned()),
+            repeated: repeated.collect(),
+            omitted: failed.map_or(0, |run| run.omitted),
+            ..Self::default()
+        };
+        // A run that is not listed may have failed.
+        Ok(((failed.is_some() || run.listed.is_none()).then_some(plan), false))
+    }
+
+    fn say_new_run(&self, workflow: &str) {
+        if let Some(why) = &self.why_new_run {
+            say(&visible(&format!("{workflow} cannot continue: {why}")));
+        }
+        say("a new run begins at the first step, with new automatic keys");
+        if !self.repeated.is_empty() {
+            say("these steps run again:");
+        }
+        for name in &self.repeated {
+            say(&format!("  {}", visible(name)));
+        }
+        if self.omitted > 0 {
+            say(&format!("  and {} more", self.omitted));
+        }
+        if self.messages > 0 {
+            say(&format!(
+                "messages that the failed run has taken, and the new one does not get: {}",
+                self.messages
+            ));
+        }
+    }
+
+    fn say_continued(&self, workflow: &str) {
+        let place = match self.failed.is_empty() {
+            true => "where it has stopped".to_owned(),
+            false => format!("at {}", self.failed.join(", ")),
+        };
+        say(&visible(&format!(
+            "{workflow} continues {place}; finished steps do not run again"
+        )));
+    }
+}
+
+impl Args {
+    pub(super) async fn run(&self) -> Outcome {
+        let run = self.run.choose().await?;
+        if self.new_run && run.is_hosted {
+            return Err(Failure::usage(
+                "--new-run is for Rust actors: a TypeScript actor has one run, which continues",
+            ));
+        }
+        let (plan, can_resume) = Plan::of(&run).await?;
+        let new_run = plan
+            .as_ref()
+            .filter(|plan| self.new_run || plan.why_new_run.is_some());
+        match (new_run, &plan) {
+            (Some(plan), _) => plan.say_new_run(&run.workflow),
+            (None, Some(plan)) => plan.say_continued(&run.workflow),
+            (None, None) => {}
+        }
+        if new_run.is_some() && self.continue_only {
+            return Err(Failure::failed(
+                "nothing was changed: without --continue-only, the command starts a new run",
+            ));
+        }
+        let repeated = new_run.map_or(&[][..], |plan| &plan.repeated);
+        let more = json!({ "new_run": new_run.is_some(), "repeated": repeated });
+        if self.dry_run {
+            return match plan.is_some() || run.listed.is_some() {
+                true => run.print("nothing was changed: this is a dry run", false, more),
+                false => run.report("retry", false, more),
+            };
+        }
+        if !repeated.is_empty() && !self.yes && stdin().is_terminal() && stdout().is_terminal() {
+            if !is_confirmed("Start a new run?")? {
+                return Err(Failure::failed("nothing was changed"));
+            }
+            if Plan::of(&run).await?.0 != plan {
+                return Err(Failure::failed(
+                    "nothing was changed, because the run has changed meanwhile: run the command again",
+                ));
+            }
+        }
+        let command = match (can_resume, new_run) {
+            (false, _) => "retry",
+            (true, Some(_)) => "restart",
+            (true, None) => "resume",
+        };
+        run.report("retry", run.change(command).await?, more)
+    }
+}
