@@ -64,7 +64,7 @@ async fn work(c: Ctx<Shouter>) -> Result<()> {
 }
 
 /// The work itself. It may run more than once for a job, so it should be idempotent: pass `job.key()` to external
-/// services.
+/// services. For a payment, put an id that names it into the job, and pass that: it holds across a restore, too.
 async fn shout(job: &Message<Job>) -> Option<String> {
     tokio::time::sleep(Duration::from_millis(5)).await;
     (job.retries() >= job.fail_times).then(|| job.text.to_uppercase())

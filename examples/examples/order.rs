@@ -43,24 +43,26 @@ impl Order {
     }
 }
 
-/// Stands for a request to another service, whose idempotency key would name the order. The first charge fails.
+/// Stands for a request to another service. The first charge fails.
 async fn shop(request: &str, step: Step<Order>) -> Result<()> {
+    // The idempotency key names the job by the id that the client has chosen, so it holds across a restore, too.
+    let key = format!("{request}-{}", step.key_as::<String>()?);
     if request == "charge" && step.attempt() == 1 {
         return Err(Error::internal("the bank does not answer"));
     }
-    println!("{request}");
+    println!("{key}");
     Ok(())
 }
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let node = Registry::new().actor::<Order>().start_local().await?;
-    let approved = node.cluster().get::<Order>("1");
+    let approved = node.cluster().get::<Order>("7f3a");
     approved.place(Duration::from_secs(3600)).await?;
     approved.approve().await?;
     approved.fulfil_run().result().await?;
 
-    let forgotten = node.cluster().get::<Order>("2");
+    let forgotten = node.cluster().get::<Order>("c91e");
     forgotten.place(Duration::from_millis(100)).await?;
     if let Err(error) = forgotten.fulfil_run().result().await {
         println!("{error}");

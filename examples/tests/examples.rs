@@ -79,7 +79,8 @@ async fn jobs_are_worked_off_and_answered() {
 
 #[tokio::test]
 async fn orders_are_shipped_or_undone() {
-    let expected = "reserve\ncharge\nship\nreserve\ncharge\nrefund\nrelease\nuser.not_approved: nobody approved the order\n";
+    let expected = "reserve-7f3a\ncharge-7f3a\nship-7f3a\nreserve-c91e\ncharge-c91e\nrefund-c91e\nrelease-c91e\n\
+                    user.not_approved: nobody approved the order\n";
     assert_eq!(says_alone("order").await, expected);
 }
 

@@ -64,8 +64,9 @@ impl Purchase {
     }
 }
 
-/// The example has no shop to call. It logs the request, with the key by which a shop would recognise a repeated one.
+/// The example has no shop to call. It logs the request, with the idempotency key that names its job.
 async fn shop(request: &'static str, step: Step<Purchase>) -> Result<()> {
-    tracing::debug!(target: "clinch::cli::actors::purchase", actor = %step.id(), request, key = step.key(), "a purchase asks its shop");
+    let key = format!("{request}-{}", (*step).key());
+    tracing::debug!(target: "clinch::cli::actors::purchase", actor = %step.id(), request, key, "a purchase asks its shop");
     Ok(())
 }

@@ -3,7 +3,7 @@
 //!
 //! Invariant: the key of a step never changes. Its salt is committed before its code runs, unless the history alone decides it, or the
 //! cluster is before layout 8. The commit that takes a message records the positions of such steps, which hides it from them.
-//! The rules here choose the salt so that a step which a restore repeats chooses the same one.
+//! The rules here choose the salt so that a step which a restore repeats chooses the same one. They are frozen: a test fixes the keys.
 //! Not here: the causes of runs and messages (`context::causes`).
 
 use std::collections::BTreeSet;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clinch::prelude::*;
-use clinch_types::ActorId;
+use clinch_types::{ActorId, planted};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,7 @@ pub(super) const TILLS: i64 = 3;
 /// The till that only takes vouchers.
 pub(super) const FUND: i64 = TILLS;
 
-/// The way of a sale to the provider. Each has another kind of key.
+/// The way of a sale to the provider. Each has another kind of automatic key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Payment {
     /// A round of a workflow's loop takes it from a queue.
@@ -41,6 +41,16 @@ pub(super) fn is_spoilt(sale: i64) -> bool {
     sale % 7 == 0
 }
 
+/// Whether the work of a sale has the time among its arguments. If a restore repeats it, it gets another automatic key.
+pub(super) fn has_time(sale: i64) -> bool {
+    sale % 4 == 1 && !matches!(Payment::of(sale), Payment::Round | Payment::Cash)
+}
+
+/// The key of a payment. The customer has chosen the number, so no restore sets it back.
+fn name_of(sale: i64) -> String {
+    format!("sale-{sale}")
+}
+
 /// The till to which a sale moves as many coins as its number says.
 pub(super) fn payee(sale: i64) -> Option<i64> {
     (Payment::of(sale) != Payment::Cash).then_some(if sale % 2 == 0 { FUND } else { (sale + 1) % TILLS })
@@ -56,22 +66,27 @@ pub(super) struct Charges {
     pub(super) sales: BTreeMap<String, i64>,
     /// The number of those later requests.
     pub(super) repeated: u64,
+    /// The same for the automatic keys, which a payment could have had.
+    pub(super) automatic: BTreeMap<String, i64>,
 }
 
-async fn charge(c: &Ctx<Till>, sale: i64, key: String) -> Result<()> {
+async fn charge(c: &Ctx<Till>, sale: i64, key: String, automatic: String) -> Result<()> {
     {
         let provider = c.data::<Provider>()?;
         let mut charges = provider.0.lock();
         charges.repeated += u64::from(charges.sales.contains_key(&key));
         charges.sales.entry(key).or_insert(sale);
+        charges.automatic.entry(automatic).or_insert(sale);
     }
     tokio::time::sleep(Duration::from_millis(c.random_below(40))).await;
     Ok(())
 }
 
 async fn charge_and_book(w: &Flow<Till>, sale: i64) -> Result<()> {
-    w.step("charge", |s| async move { charge(&s, sale, s.key()).await })
-        .await?;
+    w.step("charge", |s| async move {
+        charge(&s, sale, name_of(sale), s.key()).await
+    })
+    .await?;
     w.update("book", move |till, c| till.book(c, sale)).await
 }
 
@@ -118,7 +133,7 @@ impl Till {
             Payment::Round => c.queue("sales").push(&sale)?,
             _ => c
                 .me()
-                .due(sale)
+                .due(sale, has_time(sale).then(|| c.now().0))
                 .after(Duration::from_millis(sale as u64 * 397 % 2000))
                 .map(drop)?,
         }
@@ -136,7 +151,7 @@ impl Till {
     }
 
     #[action(internal)]
-    fn due(&mut self, c: &Ctx<Self>, sale: i64) -> Result<()> {
+    fn due(&mut self, c: &Ctx<Self>, sale: i64, _sold_ms: Option<u64>) -> Result<()> {
         match Payment::of(sale) {
             Payment::Run => c.me().check_out(sale).id(sale.to_string()).start(),
             Payment::Send => c.get::<Self>((sale + 1) % TILLS).collect(sale).send(),
@@ -146,7 +161,15 @@ impl Till {
 
     #[action(internal)]
     async fn collect(&mut self, c: &Ctx<Self>, sale: i64) -> Result<()> {
-        charge(c, sale, c.request_id().to_string()).await?;
+        let key = if planted!("payment-named-by-row") && Payment::of(sale) == Payment::Schedule {
+            let row: i64 = c
+                .sql()
+                .query_one("SELECT rowid FROM sales WHERE number = ?", (sale,))?;
+            format!("till-{}-row-{row}", c.key())
+        } else {
+            name_of(sale)
+        };
+        charge(c, sale, key, c.request_id().to_string()).await?;
         c.get::<Self>(sale % TILLS).book(sale).send()
     }
 

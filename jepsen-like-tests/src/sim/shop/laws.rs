@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::actors::{Books, Charges, Payment, is_spoilt, payee};
+use super::actors::{Books, Charges, Payment, has_time, is_spoilt, payee};
 use crate::sim::Broken;
 
 const SUM: &str = "A39 the shop keeps its sum (G5)";
@@ -23,6 +23,19 @@ pub(super) fn check(tills: &[Books], charges: &Charges, certain: &BTreeSet<i64>)
         if !charged.insert(sale) {
             breaks(ONCE, format!("{} was charged under two keys", name(sale)));
         }
+    }
+    // The derivation is frozen, so work with the same causes must keep its automatic key, too.
+    let mut keyed = BTreeSet::new();
+    for &sale in charges.automatic.values() {
+        if !keyed.insert(sale) && !has_time(sale) {
+            breaks(ONCE, format!("{} has had two automatic keys", name(sale)));
+        }
+    }
+    if let Some(&sale) = charged.difference(&keyed).next() {
+        breaks(
+            CHARGED,
+            format!("{} has had the automatic key of another sale", name(sale)),
+        );
     }
     for (key, till) in tills.iter().enumerate() {
         if till.integrity != "ok" {

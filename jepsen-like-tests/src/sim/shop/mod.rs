@@ -1,6 +1,6 @@
 //! A shop with SQL, sends, schedules and workflows, whose namespace is set back to earlier cuts during all faults.
 //!
-//! Its provider charges once for each key. Its customer repeats some sales, also those that a restore has undone.
+//! Its provider charges once for each key, and each key names its sale. Its customer repeats some sales, also those that a restore has undone.
 //! Not here: the laws at rest (`laws`), the restores (`operator`).
 
 mod actors;
@@ -137,9 +137,11 @@ impl Customer {
             };
             let (bought, agrees) = tokio::join!(self.buy(sale, CALL_MAX), read);
             let mut errors = bought.as_ref().err().into_iter().chain(agrees.as_ref().err());
+            // No schedule can be set while the clocks differ too much.
+            let is_refusal =
+                |error: &Error| error.is("storage", "full") || error.is("guard", "service_unavailable");
             if matches!(agrees, Ok(false))
-                || errors
-                    .any(|error| !error.is_perhaps() && !error.is_retryable() && !error.is("storage", "full"))
+                || errors.any(|error| !error.is_perhaps() && !error.is_retryable() && !is_refusal(error))
             {
                 self.known.lock().problem.get_or_insert(format!(
                     "sale {sale} gives {bought:?}, and a read ({consistency:?}) of whether rows and state agree gives {agrees:?}"
@@ -321,6 +323,8 @@ impl RestoredShop {
             );
         }
         fired.add("charge-repeated", charges.repeated);
+        let changed = charges.automatic.len().saturating_sub(charges.sales.len());
+        fired.add("charge-repeated-with-new-automatic-key", changed as u64);
         known
             .fired
             .into_map()

@@ -19,6 +19,10 @@ use crate::terminal::{grouped, print, say};
 use crate::typed::Ask as _;
 use clinch_server::internal::model::Resumed;
 
+/// Each kind of restore prints it.
+pub(crate) const KEYS_RULE: &str = "note: an automatic key is stable across retries and failovers; for an effect that must happen once across a \
+    restore, name the job, and never by a counter or row id. With automatic keys, a job may now be repeated or skipped";
+
 /// Fill a new cluster from a backup
 #[derive(Debug, clap::Args)]
 #[command(
@@ -95,6 +99,7 @@ impl Source {
         );
         let restored = clinch_backup::restore(&gateway, &*self.target, &self.cut, options, &report);
         let waiting = Box::pin(restored).await?;
+        say(KEYS_RULE);
         let asked = gateway.0.request(Method::GET, "/cluster", None).await;
         if asked.is_err_and(|error| ["unauthorized", code::INVALID_TOKEN].contains(&&*error.code)) {
             say(

@@ -138,6 +138,7 @@ impl How {
                 "all later actors, turns and undelivered sends of the namespace will be deleted; effects outside of it stay",
             );
         }
+        say(crate::backup::restore::KEYS_RULE);
         let changed = work.apply(&mut image.file, true)?;
         if work.dry_run {
             return print(&report("checked", &image, common, None));

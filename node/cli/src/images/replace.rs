@@ -150,6 +150,7 @@ impl<'a> Import<'a> {
             say(
                 "other actors keep what the undone turns have delivered; `clinch namespaces restore` restores all actors together",
             );
+            say(crate::backup::restore::KEYS_RULE);
         }
         if all_left > 0 && !work.drop_pending_work {
             say(
