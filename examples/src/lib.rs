@@ -105,6 +105,9 @@ mod guides {
     #[doc = include_str!("../../docs/guide/images.md")]
     struct Images;
     /// Has no Rust code.
+    #[doc = include_str!("../../docs/guide/erasing.md")]
+    struct Erasing;
+    /// Has no Rust code.
     #[doc = include_str!("../../docs/guide/storage.md")]
     struct Storage;
     /// Has no Rust code.

@@ -145,6 +145,15 @@ pub(crate) async fn by_name(client: &HttpClient, name: &Name) -> Result<Option<A
     first(client, &name.namespace, &path_of(name)).await
 }
 
+pub(crate) async fn by_id_in(
+    client: &HttpClient,
+    namespace: &str,
+    id: ActorId,
+) -> Result<Option<Actor>, ActorError> {
+    let path = format!("/actors?namespace={}&actor_ids={id}", percent_encode(namespace));
+    first(client, namespace, &path).await
+}
+
 /// Takes the refusal of a lookup for an empty answer: a token may allow the command, and not the lookup.
 fn unless_refused<T: Default>(answer: Result<T, ActorError>) -> Outcome<T> {
     match answer {

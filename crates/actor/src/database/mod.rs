@@ -3,6 +3,7 @@
 //! Invariant: only the folder `sql` needs SQLite and the feature `sql`. A node without it still stores, moves and deletes pages.
 //! Not here: SQLite itself (`clinch-sql`), the records of pages (`clinch-shard`).
 
+pub mod erasing;
 mod export;
 mod packing;
 mod pages;

@@ -7,18 +7,20 @@ use clinch_types::{limit, planted};
 
 use super::PIECE_BYTES;
 use super::client::{Store, StoreError};
+use super::eraser::{Eraser, Leftovers};
 use super::messages::{Committed, FencedChange, FencedQuery, Pages};
-use super::patches::Patches;
+use super::patches::{Losses, Patches};
+use super::read_ahead::ReadAhead;
 use crate::protocol::{Page, SqliteAnswer, SqliteOp};
 
 /// Pages that one call reads.
 const READ_PAGES: usize = 200;
 /// Pages that one request may ask for.
 const REQUEST_PAGES_MAX: usize = 4096;
-/// Pages in the answer to a request for one page, if the runner reads in order. RivetKit 3.0.0 asks for one at a time.
-const READ_AHEAD: u32 = 64;
 /// Bytes of the pages of one transaction.
 const TRANSACTION_MAX: u64 = 256 << 20;
+/// A commit that leaves more pages to be erased is answered first.
+const ERASED_AT_ONCE: usize = 4096;
 /// The bytes of page 1 that are 1 for a rollback journal, and 2 for a write-ahead log.
 pub(super) const JOURNAL_MODE: std::ops::Range<usize> = 18..20;
 
@@ -28,8 +30,7 @@ pub(crate) struct Sqlite {
     /// Whether the storage actor has pages to move or to delete.
     is_untidy: bool,
     stage: Option<Stage>,
-    /// The page after the last one that was read.
-    next_page: u32,
+    read_ahead: ReadAhead,
     patches: Patches,
     /// Whether patches may be written.
     pub(crate) may_patch: bool,
@@ -37,8 +38,9 @@ pub(crate) struct Sqlite {
     pub(crate) token: Option<Vec<u8>>,
     /// The number of pages, once it is known.
     size: u32,
-    /// Whether a commit has halved it, and the dictionary is still to be deleted.
-    has_shrunk: bool,
+    eraser: Eraser,
+    /// What the last commit has left to be erased, from the pages and from the dictionary.
+    unerased: Option<Box<(Leftovers, Losses)>>,
 }
 
 /// A large commit that is not finished.
@@ -57,11 +59,12 @@ impl Sqlite {
             may_patch: false,
             token: None,
             size: 0,
-            has_shrunk: false,
+            eraser: Eraser::default(),
+            unerased: None,
             store,
             is_untidy,
             stage: None,
-            next_page: 1,
+            read_ahead: ReadAhead::default(),
         }
     }
 
@@ -70,11 +73,11 @@ impl Sqlite {
         while self.is_untidy && self.stage.is_none() {
             self.is_untidy = self.store.change(FencedChange::Tidy).await?;
         }
-        if self.stage.is_none() && std::mem::take(&mut self.has_shrunk) {
-            match Box::pin(self.patches.shrink()).await {
+        if let Some(unerased) = self.unerased.take() {
+            match Box::pin(self.patches.erase(&unerased.0, unerased.1)).await {
                 // There is no room for the whole pages, so they stay patches.
                 Err(StoreError::Refused(_)) => {}
-                shrunk => shrunk?,
+                erased => erased?,
             }
         }
         Ok(())
@@ -84,6 +87,7 @@ impl Sqlite {
         if matches!(op, SqliteOp::Commit { .. } | SqliteOp::StageBegin { .. }) {
             self.stage = None;
             self.patches.end_commit();
+            self.eraser.forget_commit();
         }
         if !(planted!("runner-read-while-folding") && matches!(op, SqliteOp::GetPages { .. })) {
             self.tidy().await?;
@@ -174,23 +178,24 @@ impl Sqlite {
     /// The pages in their stored form, in parts that fit a call.
     async fn pieces(
         &mut self,
-        pages: Vec<Page>,
+        mut pages: Vec<Page>,
         is_whole_commit: bool,
     ) -> Result<Vec<Vec<Page>>, StoreError> {
         pages.iter().try_for_each(check_page)?;
-        if self.may_patch {
-            match self.patches.pack(&pages, is_whole_commit).await {
-                // There is no room for the dictionary. The commit itself may need none.
-                Err(StoreError::Refused(_)) => {}
-                packed => return packed.map(pieces),
+        let emptied = self.eraser.erase(&mut pages, is_whole_commit);
+        let patched = match self.may_patch {
+            true => Some(self.patches.pack(&pages, is_whole_commit).await),
+            false => None,
+        };
+        let mut packed = match patched {
+            // If there is no room for the dictionary, the commit itself may need none.
+            None | Some(Err(StoreError::Refused(_))) => {
+                Vec::from_iter(pages.into_iter().map(|(number, page)| (number, pack(&page))))
             }
-        }
-        Ok(pieces(
-            pages
-                .into_iter()
-                .map(|(number, page)| (number, pack(&page)))
-                .collect(),
-        ))
+            Some(packed) => packed?,
+        };
+        packed.extend(emptied.into_iter().map(|number| (number, pack(&[]))));
+        Ok(pieces(packed))
     }
 
     fn take_stage(&mut self, txid: u64) -> Result<Stage, StoreError> {
@@ -209,14 +214,20 @@ impl Sqlite {
     }
 
     async fn commit(&mut self, change: FencedChange) -> Result<SqliteAnswer, StoreError> {
-        self.patches.end_commit();
+        let mut losses = self.patches.end_commit();
         let size = match change {
             FencedChange::Commit { size, .. } | FencedChange::Finish { size, .. } => size,
             _ => self.size,
         };
         let Committed { head, is_untidy } = self.store.change_with(change, self.token.clone()).await?;
         (self.is_untidy, self.token) = (is_untidy, None);
-        self.has_shrunk |= self.may_patch && size < std::mem::replace(&mut self.size, size) / 2;
+        losses.cut_off = std::mem::replace(&mut self.size, size).saturating_sub(size);
+        let leftovers = self.eraser.end_commit(size);
+        let is_quick = !is_untidy && leftovers.ends.len() <= ERASED_AT_ONCE;
+        self.unerased = Some(Box::new((leftovers, losses)));
+        if is_quick {
+            self.tidy().await?;
+        }
         Ok(SqliteAnswer::Committed { head })
     }
 
@@ -231,10 +242,7 @@ impl Sqlite {
             return Err(StoreError::Refused(message));
         }
         if let [page] = numbers[..] {
-            if page.abs_diff(self.next_page) <= 1 {
-                numbers = (page..=page.saturating_add(READ_AHEAD - 1)).collect();
-            }
-            self.next_page = page.saturating_add(numbers.len() as u32);
+            numbers = self.read_ahead.pages(page);
         }
         let (mut stored, mut rest) = (BTreeMap::new(), &numbers[..]);
         let (head, size) = loop {

@@ -9,6 +9,7 @@ import asOnRivet from "./scenarios/as-on-rivet.mjs";
 import creation from "./scenarios/creation.mjs";
 import dev from "./scenarios/dev.mjs";
 import engine from "./scenarios/engine.mjs";
+import erasing from "./scenarios/erasing.mjs";
 import { bank, orders, withRust } from "./scenarios/examples.mjs";
 import find from "./scenarios/find.mjs";
 import guides from "./scenarios/guides.mjs";
@@ -29,6 +30,7 @@ import rivetApi from "./scenarios/rivet-api.mjs";
 import scoped from "./scenarios/scoped.mjs";
 import rustSdk from "./scenarios/rust-sdk.mjs";
 import tenants from "./scenarios/tenants.mjs";
+import trouble from "./scenarios/trouble.mjs";
 import up from "./scenarios/up.mjs";
 import upgrades from "./scenarios/upgrades.mjs";
 import web from "./scenarios/web.mjs";
@@ -96,7 +98,7 @@ const SOAK = [
 	/^replacing › .*(Bun|Deno|plain)/,
 	/^old-serverless/,
 	/^guides › the (quick start|README|scoped token|types|Worker)/,
-	/^(moves|find|inspect|upgrades) › .*(of|of RivetKit|on|plain) 2\.\d/,
+	/^(moves|find|inspect|trouble|upgrades) › .*(of|of RivetKit|on|plain) 2\.\d/,
 	/^upgrades › they go from/,
 	/^(engine|worker) › .*(kill|split|endless)/,
 ];
@@ -138,8 +140,8 @@ async function runGroup(group, job) {
 
 // The longest first.
 const groups = [
-	moves, engine, upgrades, ...imports(opt.all), kills, keys, guides, stops, replacing, up, parts, starts, inspect, worker, oldServerless,
-	...asOnRivet, rustSdk, regions, patches, images, bank, dev, find, scoped, tenants, rivetApi, orders, withRust, creation, web, limits,
+	moves, engine, upgrades, ...imports(opt.all), kills, keys, guides, stops, replacing, up, parts, starts, inspect, trouble, worker, oldServerless,
+	...asOnRivet, rustSdk, regions, patches, erasing, images, bank, dev, find, scoped, tenants, rivetApi, orders, withRust, creation, web, limits,
 ];
 const score = new Score();
 if (opt.list) {

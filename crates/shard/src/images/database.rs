@@ -73,6 +73,14 @@ impl DatabaseRows {
         Ok(page.map_or(DatabaseRow::Old, |(number, page)| DatabaseRow::Page(number, page)))
     }
 
+    /// Whether a row describes the database, and has no page.
+    pub fn is_head((key, _): &Row) -> bool {
+        matches!(
+            RecordKind::of(key),
+            Some(RecordKind::State | RecordKind::PageHead)
+        )
+    }
+
     /// The number of pages. Free ones may have no row.
     pub fn count(&self) -> u32 {
         self.hosted

@@ -2,13 +2,16 @@
 //!
 //! The key of a patch is that of the database's head, and the number of the page. So a wake reads the first patches together with the head.
 //! Its value is the CRC of the packed page (little endian), and the steps that make that page of the packed base.
-//! Invariant: the batch that writes or deletes a base also deletes its patch. Moves, images and exports have only whole pages.
+//! Invariant: the batch that writes or deletes a base also deletes its patch. No base keeps a deleted row.
+//! Moves, images and exports have only whole pages.
 //! Not here: which pages are valid (`durable::pages`), the steps (`patch`).
 
 use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
+use clinch_actor::database::erasing::has_lost_data;
+use clinch_actor::database::unpack;
 use clinch_types::{ActorId, limit, planted};
 
 use super::commit::Commit;
@@ -59,12 +62,14 @@ impl PageRecords {
         }))
     }
 
-    /// Writes a packed page as a patch if that is short, and else whole. Needs layout 8.
+    /// Writes a packed page as a patch if that is short and the page has lost no data, and else whole. Needs layout 8.
     pub(crate) fn change(self, commit: &mut Commit, page: Bytes) -> io::Result<()> {
         if page.len() > limit!("pages.whole", WHOLE_MAX)
-            && let Some(patch) = commit
-                .get(&self.base_key())?
-                .and_then(|base| patch_of(&base, &page))
+            && let Some(base) = commit.get(&self.base_key())?
+            && unpack(&base)
+                .zip(unpack(&page))
+                .is_some_and(|(base, page)| !has_lost_data(&base, &page))
+            && let Some(patch) = patch_of(&base, &page)
         {
             commit.put_once(self.patch_key(), patch.into());
             return Ok(());

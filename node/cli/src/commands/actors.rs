@@ -11,7 +11,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::actor_state;
-use crate::address::{self, ActorArgs, InNamespace};
+use crate::address::{self, ActorArgs, Address, InNamespace};
 use crate::check;
 use crate::exit::{Failure, Outcome};
 use crate::images;
@@ -119,14 +119,7 @@ enum ActorsCommand {
         #[command(flatten)]
         common: Common,
     },
-    /// Destroy an actor and delete its data permanently
-    #[command(after_help = "Example:\n  clinch actors destroy 000003ff0123456789abcdef00112233")]
-    Destroy {
-        #[command(flatten)]
-        actor: ActorArgs,
-        #[command(flatten)]
-        common: Common,
-    },
+    Destroy(super::actors_destroy::Args),
 }
 
 async fn list_page(
@@ -198,25 +191,18 @@ pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
         }
         ActorsCommand::Pause { actor, common } => change(common, actor, "/pause?", "paused").await,
         ActorsCommand::Resume { actor, common } => change(common, actor, "/resume?", "resumed").await,
-        ActorsCommand::Destroy { actor, common } => {
-            let (id, _) = request(common, actor, Method::DELETE, "?").await?;
-            print(&if common.json {
-                json!({ "destroyed": id }).to_string()
-            } else {
-                format!("{id} destroyed")
-            })
-        }
+        ActorsCommand::Destroy(args) => Box::pin(super::actors_destroy::run(args)).await,
     }
 }
 
 /// Sends a request to a route below the actor's id. `route` ends where the next parameter begins.
-async fn request(
+pub(super) async fn request(
     common: &Common,
-    actor: &ActorArgs,
+    address: &Address,
     method: Method,
     route: &str,
 ) -> Outcome<(ActorId, Value)> {
-    let (client, address) = (common.remote.client()?, actor.address()?);
+    let client = common.remote.client()?;
     let send = async |id, namespace: &str| {
         let path = format!("/actors/{id}{route}namespace={}", percent_encode(namespace));
         client
@@ -236,7 +222,7 @@ async fn request(
 }
 
 async fn change(common: &Common, actor: &ActorArgs, route: &str, done: &str) -> Outcome {
-    let (id, answer) = request(common, actor, Method::POST, route).await?;
+    let (id, answer) = request(common, &actor.address()?, Method::POST, route).await?;
     print(&if common.json {
         answer.to_string()
     } else {

@@ -21,7 +21,8 @@ use serde_json::{Value, json};
 
 use crate::address::InNamespace;
 use crate::exit::{Failure, Outcome};
-use crate::images::edit::{copy_database, edit_hosted};
+use crate::images::database::erase_deleted;
+use crate::images::edit::{copy_database, edit_hosted, rewrite_database};
 use crate::images::undo::UndoTo;
 use crate::remote::Common;
 use crate::terminal::{print, table};
@@ -67,6 +68,9 @@ pub(crate) struct Args {
     /// With `--import`: delete the rows that the actor has in those tables
     #[arg(long, requires = "import", conflicts_with_all = ["export", "args"])]
     replace: bool,
+    /// Stop the actor for a moment, and store its database again without any remains of deleted rows
+    #[arg(long, conflicts_with_all = ["write", "args", "export", "import"])]
+    erase_deleted: bool,
     #[command(flatten)]
     undo: UndoTo,
     #[command(flatten)]
@@ -80,6 +84,15 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     let actor = async |key| args.within.address(&args.name, key)?.name(&client).await;
     if let Some(file) = &args.import {
         return Box::pin(import(args, &actor(&args.rest).await?, file)).await;
+    }
+    if args.erase_deleted {
+        let address = args.within.address(&args.name, &args.rest)?;
+        let actor = address.existing(&client).await?;
+        rewrite_database(&args.common.remote, &actor.name).await?;
+        return print(&match args.common.json {
+            true => json!({ "erased": actor.id }).to_string(),
+            false => format!("erased the deleted rows of {}", actor.id),
+        });
     }
     match (&args.export, &args.rest[..]) {
         (Some(file), key) => export(args, &actor(key).await?, file).await,
@@ -293,6 +306,7 @@ async fn export(args: &Args, actor: &Name, target: &Path) -> Outcome {
         Ok(_) => u64::from(copy_pages(&client, &path, file.as_file(), unwritable).await?) * PAGE as u64,
     };
     file.as_file().set_len(bytes).map_err(unwritable)?;
+    erase_deleted(file.as_file()).map_err(unwritable)?;
     file.as_file().sync_all().map_err(unwritable)?;
     file.persist(target).map_err(|failed| unwritable(failed.error))?;
     print(&if args.common.json {

@@ -3,6 +3,7 @@
 mod actor_inspect;
 pub(crate) mod actor_state;
 pub(crate) mod actors;
+mod actors_destroy;
 pub(super) mod actors_sql;
 pub(crate) mod cert;
 pub(crate) mod completions;

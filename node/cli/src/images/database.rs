@@ -1,10 +1,12 @@
-//! The SQL database in the rows of an actor, as a temporary file of SQLite.
+//! The SQL database in the rows of an actor, as a temporary file of SQLite that has no deleted rows.
 
+use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use anyhow::{Error, Result};
 use clinch_actor::database::PAGE;
+use clinch_actor::database::erasing::{Survey, wipe};
 use clinch_runner::HostedDatabase;
 use clinch_shard::images::{ActorCopy, DatabaseRow, DatabaseRows};
 use clinch_storage::ScratchMap;
@@ -20,6 +22,26 @@ pub(super) struct Database {
 
 fn end_of(page: u32) -> u64 {
     u64::from(page) * PAGE as u64
+}
+
+/// Overwrites the deleted rows in a file of SQLite with zeros.
+pub(crate) fn erase_deleted(file: &File) -> std::io::Result<()> {
+    let (count, mut survey) = (file.metadata()?.len() / PAGE as u64, Survey::default());
+    for number in (1..).take(count as usize) {
+        let mut page = [0; PAGE];
+        file.read_exact_at(&mut page, end_of(number - 1))?;
+        let before = page;
+        wipe(&mut page);
+        survey.note(number, &page);
+        if page != before {
+            file.write_all_at(&page, end_of(number - 1))?;
+        }
+    }
+    let mut ends = survey
+        .ends()
+        .into_iter()
+        .filter(|(number, _)| u64::from(*number) <= count);
+    ends.try_for_each(|(number, end)| file.write_all_at(&[0; PAGE][end..], end_of(number - 1) + end as u64))
 }
 
 impl Database {
@@ -40,6 +62,7 @@ impl Database {
             }
         }
         file.as_file().set_len(end_of(rows.count()))?;
+        erase_deleted(file.as_file())?;
         Ok(Self { file, rows, others })
     }
 

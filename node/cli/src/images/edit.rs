@@ -123,6 +123,21 @@ pub(crate) async fn edit_hosted<T: Send + 'static>(
     Box::pin(edit(&gateway, &name, change)).await.map_err(failure)
 }
 
+/// Writes all pages of an actor's database again, without its deleted rows.
+pub(crate) async fn rewrite_database(remote: &Remote, shown: &Name) -> Outcome {
+    let change = |actor: &mut ActorCopy| {
+        let database = Database::of(actor)?;
+        ensure!(
+            database.path().metadata()?.len() > 0,
+            "the actor has no SQL database"
+        );
+        database.store(actor)
+    };
+    let gateway = Gateway::reach(remote).await?;
+    let name = stored_name(&gateway, shown).await.map_err(failure)?;
+    Box::pin(edit(&gateway, &name, change)).await.map_err(failure)
+}
+
 /// Writes the database of an actor to a file, without waking it. Returns its bytes.
 pub(crate) async fn copy_database(remote: &Remote, shown: &Name, mut to: &File) -> Outcome<u64> {
     let gateway = Gateway::reach(remote).await?;

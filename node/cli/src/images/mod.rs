@@ -2,7 +2,7 @@
 //!
 //! Not here: reading and sending the records (`clinch_server::internal::images`).
 
-mod database;
+pub(crate) mod database;
 pub(crate) mod edit;
 pub(crate) mod export;
 pub(crate) mod import;
@@ -12,7 +12,7 @@ pub(crate) mod namespace_import;
 mod replace;
 pub(crate) mod restore;
 mod review;
-mod selection;
+pub(crate) mod selection;
 #[cfg(feature = "sql")]
 pub(crate) mod sql;
 pub(crate) mod undo;
@@ -34,7 +34,7 @@ use tempfile::NamedTempFile;
 
 use super::exit::{Failure, Outcome};
 use super::remote::Remote;
-use super::terminal::say;
+use super::terminal::{is_confirmed, say};
 use clinch_server::internal::images::export::LeftOut;
 use clinch_server::internal::images::{Owners, Request, malformed};
 
@@ -157,21 +157,16 @@ fn expect_all(left_out: &LeftOut, source: &str) -> Outcome {
 
 /// Asks whether to go on. Without an answer, nothing is changed.
 fn confirm(question: &str, may_read: bool) -> Outcome {
-    let mut answer = String::new();
-    if may_read {
-        say(&format!("{question} Later writes are lost. Type yes to go on:"));
-        std::io::stdin().read_line(&mut answer)?;
-    }
-    match &*answer.trim().to_lowercase() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Failure::failed(
+    match may_read && is_confirmed(&format!("{question} Later writes are lost."))? {
+        true => Ok(()),
+        false => Err(Failure::failed(
             "nothing was changed: --yes restores without a question",
         )),
     }
 }
 
 /// An actor as `clinch actors find --json` shows it.
-fn actor_json(name: &Name, id: ActorId) -> Value {
+pub(crate) fn actor_json(name: &Name, id: ActorId) -> Value {
     let (shown, key) = (hosted::shown_name(&name.actor_type), name.key.to_string());
     json!({ "actor_id": id, "namespace": name.namespace, "name": shown, "key": key })
 }

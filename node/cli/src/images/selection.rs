@@ -46,18 +46,39 @@ struct Line {
     key: String,
 }
 
+/// The actors in the file of `--list`, with the ids that their lines have.
+pub(crate) fn read_list(list: &Path, within: &InNamespace) -> Outcome<BTreeSet<(Name, Option<ActorId>)>> {
+    let read = || {
+        let bytes = input::read_or_stdin(list, LIST_MIB)?;
+        let mut lines = BTreeSet::new();
+        for line in serde_json::Deserializer::from_str(text::decode(&bytes)?).into_iter() {
+            let line: Line = line.context("these are not the lines of `clinch actors find --json`")?;
+            let name = Name {
+                namespace: line.namespace.unwrap_or_else(|| within.name().to_owned()),
+                actor_type: line.name,
+                key: Key::parse(&line.key)?,
+            };
+            lines.insert((name, line.actor_id));
+        }
+        anyhow::ensure!(!lines.is_empty(), "it names no actor");
+        Ok(lines)
+    };
+    read()
+        .with_context(|| format!("--list {}", list.display()))
+        .usage()
+}
+
 impl Selection {
     pub(super) fn reads_stdin(&self) -> bool {
         self.list.as_deref() == Some(Path::new("-"))
     }
 
     fn listed(&self) -> Option<Outcome<Vec<Wanted>>> {
-        let list = self.list.as_ref()?;
-        Some(
-            self.read(list)
-                .with_context(|| format!("--list {}", list.display()))
-                .usage(),
-        )
+        let lines = read_list(self.list.as_ref()?, &self.within);
+        Some(lines.map(|lines| {
+            let wanted = lines.into_iter().map(|(name, id)| Wanted::shown_as(name, id));
+            Vec::from_iter(BTreeSet::from_iter(wanted))
+        }))
     }
 
     fn address(&self) -> Outcome<Address> {
@@ -119,22 +140,6 @@ impl Selection {
             )));
         }
         Ok(())
-    }
-
-    fn read(&self, list: &Path) -> anyhow::Result<Vec<Wanted>> {
-        let bytes = input::read_or_stdin(list, LIST_MIB)?;
-        let mut wanted = BTreeSet::new();
-        for line in serde_json::Deserializer::from_str(text::decode(&bytes)?).into_iter() {
-            let line: Line = line.context("these are not the lines of `clinch actors find --json`")?;
-            let name = Name {
-                namespace: line.namespace.unwrap_or_else(|| self.within.name().to_owned()),
-                actor_type: line.name,
-                key: Key::parse(&line.key)?,
-            };
-            wanted.insert(Wanted::shown_as(name, line.actor_id));
-        }
-        anyhow::ensure!(!wanted.is_empty(), "it names no actor");
-        Ok(Vec::from_iter(wanted))
     }
 
     /// Fails if `source` lacks an actor that must not be left out.

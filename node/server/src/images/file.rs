@@ -11,6 +11,8 @@ use clinch_backup::image::{Reader, Writer};
 use clinch_shard::images::{ActorCopy, Fold, Folded, Identity, Row, Summary, has_cause};
 use clinch_types::{Version, WallMs, codec};
 
+use super::erased::Erasure;
+
 const HEADER: &[u8] = b"namespace";
 /// Follows the rows of an actor that has causes. Earlier releases refuse the image, because they do not know this kind of row.
 const HAS_CAUSES: &[u8] = b"~causes";
@@ -38,11 +40,18 @@ pub(super) fn write_actor(image: &mut Writer<impl Write>, fold: &Fold, actor: &F
     let Some(mut rows) = fold.rows(actor)? else {
         return Ok(false);
     };
-    write_rows(
-        image,
-        &actor.identity,
+    let mut erasure = Erasure::of(
+        &actor.identity.name,
         std::iter::from_fn(|| rows.row().transpose()),
     )?;
+    let mut rows = fold
+        .rows(actor)?
+        .context("the rows of an actor cannot be read again")?;
+    let erased = std::iter::from_fn(|| rows.row().transpose()).filter_map(|row| match &mut erasure {
+        Some(erasure) => row.and_then(|row| erasure.apply(row)).transpose(),
+        None => Some(row),
+    });
+    write_rows(image, &actor.identity, erased)?;
     Ok(true)
 }
 

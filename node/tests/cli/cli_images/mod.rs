@@ -2,6 +2,7 @@
 //!
 //! The images in `tests/released` have format 1: never change them.
 
+mod destroy;
 mod namespaces;
 mod sql;
 mod work;
@@ -124,6 +125,11 @@ fn restore_of_a_list_keeps_ids_and_other_actors_and_can_be_undone() {
             .concat(),
     );
 
+    site.refuses(
+        "restore counter a --from backup --dry-run",
+        0,
+        "name the job, and never by a counter",
+    );
     site.refuses(
         "restore --list list --from backup --yes",
         1,

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::GROUP;
 use super::outside::OfTurn;
 use crate::context::turn::Effect;
+use crate::database::erasing::wipe;
 use crate::database::pages::store_of;
 use crate::database::{PAGE, PageHead, PagesOut, pack};
 use crate::{ActionKind, Error, Origin, Turn};
@@ -151,7 +152,11 @@ pub(super) async fn commit(turn: Arc<Turn>) -> Result<(), Error> {
 }
 
 fn take(turn: &Turn, changes: &mut Changes, most: usize) -> Result<Vec<(u32, Bytes)>, Error> {
-    let pages = changes.take(most, |page| Bytes::from(pack(page)));
+    let pages = changes.take(most, |page| {
+        let mut page = page.to_vec();
+        wipe(&mut page);
+        Bytes::from(pack(&page))
+    });
     let pages = pages.map_err(|error| explain(turn, error))?;
     turn.life.database().will_change(&pages, turn.now);
     Ok(pages)

@@ -1,7 +1,8 @@
 //! Stores the pages of large values as patches. RivetKit saves a state as one value, and when its length changes, SQLite shifts the bytes
 //! of all its pages.
 //!
-//! Patches copy from a *dictionary*: pages as they once were, which only grows until it is deleted as a whole.
+//! Patches copy from a *dictionary*: pages as they once were, which only grows until it is deleted as a whole. That also happens when it
+//! may have a deleted row.
 //! Invariant: before a patch is written, the dictionary has its pages and the [`Head`] names its page. Before the dictionary is deleted,
 //! no patch is left. No step here changes what a reader sees, so a generation may end after any of them.
 //! Not here: commits (`sqlite`), for which a patch is a page like any other.
@@ -16,6 +17,7 @@ use clinch_types::{codec, limit};
 
 use self::coding::Dictionary;
 use super::client::{Store, StoreError};
+use super::eraser::Leftovers;
 use super::keys::{DICTIONARY_HEAD, Numbered, number_of};
 use super::messages::FencedChange;
 use crate::protocol::{KvPair, Page};
@@ -50,6 +52,17 @@ struct Open {
     known: u32,
 }
 
+/// What tells whether a commit has deleted rows that are in the dictionary.
+#[derive(Default, Clone, Copy)]
+pub(super) struct Losses {
+    /// Its pages that the dictionary knew.
+    known: u32,
+    /// Whether it may have put new content in the place of patches.
+    has_replaced: bool,
+    /// The pages by which the database has shrunk.
+    pub(super) cut_off: u32,
+}
+
 /// The patches of one generation.
 pub(super) struct Patches {
     store: Store,
@@ -61,6 +74,8 @@ pub(super) struct Patches {
     skipped: usize,
     /// Whether the commit under way has decided about the dictionary.
     is_decided: bool,
+    /// Whether it may overwrite patches.
+    overwrites: bool,
 }
 
 impl Patches {
@@ -72,6 +87,7 @@ impl Patches {
             pause: 0,
             skipped: 0,
             is_decided: false,
+            overwrites: false,
         }
     }
 
@@ -102,6 +118,7 @@ impl Patches {
         };
         let before = open.head.clone();
         for (at, (number, page)) in large {
+            self.overwrites |= before.patched.contains(number);
             let known = open.dictionary.patch(page);
             (open.pages, open.known) = (open.pages + 1, open.known + u32::from(known.is_some()));
             if open.head.patched.len() < PATCHED_MAX
@@ -132,9 +149,15 @@ impl Patches {
     }
 
     /// The commit is done, or given up.
-    pub(super) fn end_commit(&mut self) {
+    pub(super) fn end_commit(&mut self) -> Losses {
         self.is_decided = false;
+        let mut losses = Losses {
+            has_replaced: std::mem::take(&mut self.overwrites),
+            ..Losses::default()
+        };
         if let Some(open) = self.open.take() {
+            losses.known = open.known;
+            losses.has_replaced &= open.known * 2 < open.pages;
             self.misses = if open.known * 2 >= open.pages {
                 0
             } else {
@@ -147,12 +170,13 @@ impl Patches {
                 0
             };
         }
+        losses
     }
 
     /// Reads the dictionary, if that is worth it for a commit with so many pages of large values.
     async fn open_for(&mut self, pages: usize) -> Result<Option<Box<Open>>, StoreError> {
         if self.pause > 0 {
-            self.pause -= 1;
+            (self.pause, self.overwrites) = (self.pause - 1, true);
             return Ok(None);
         }
         let mut head = self.head().await?;
@@ -186,11 +210,31 @@ impl Patches {
         })))
     }
 
-    /// Deletes the dictionary of a database that has shrunk, as by `VACUUM`. It has no staged pages.
-    pub(super) async fn shrink(&self) -> Result<(), StoreError> {
-        match self.head().await? {
-            Head { pages: 0, .. } => Ok(()),
-            head => self.delete(head).await,
+    /// Erases what a commit has left, which has no staged pages. Deletes the dictionary if it may have deleted rows.
+    pub(super) async fn erase(&self, left: &Leftovers, losses: Losses) -> Result<(), StoreError> {
+        for ends in Vec::from_iter(left.ends.clone()).chunks(PUT_PAGES) {
+            let partly_used = ends.iter().filter(|(_, end)| *end > 0).map(|(number, _)| *number);
+            let pages = self
+                .unpack(self.get(Numbered::Page, partly_used.collect()).await?)
+                .await?;
+            let pairs = Vec::from_iter(ends.iter().map(|(number, end)| {
+                let mut page = pages.get(number).cloned().unwrap_or_else(|| vec![0; PAGE]);
+                page[*end..].fill(0);
+                (Numbered::Page.key(*number).to_vec(), pack(&page))
+            }));
+            self.put(&pairs).await?;
+        }
+        // A value that is saved again frees its old pages, and may be a little shorter.
+        let is_much = |lost: usize| 8 * (lost + losses.cut_off as usize) > 9 * losses.known as usize;
+        if !losses.has_replaced && !is_much(left.freed.len()) {
+            return Ok(());
+        }
+        let head = self.head().await?;
+        match head.pages > 0
+            && (losses.has_replaced || is_much(head.patched.intersection(&left.freed).count()))
+        {
+            true => self.delete(head).await,
+            false => Ok(()),
         }
     }
 

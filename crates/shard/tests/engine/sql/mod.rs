@@ -1,6 +1,7 @@
 //! SQL in actors: its calls and limits (`calls`), migrations, large turns, and a comparison with plain SQLite (`random`).
 
 mod calls;
+mod erasing;
 mod foreign_keys;
 mod large;
 mod migrations;
