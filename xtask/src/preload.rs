@@ -3,7 +3,7 @@
 //! Invariant: the file runs the modules in the order in which a runtime would. This is no JavaScript parser. It works on lines, so:
 //! - an import has one line, and either a default name or a list. Names from `./` are not renamed;
 //! - `export` stands before a declaration, and no two modules declare one name;
-//! - indentation and lines of comments are dropped, even inside a template literal.
+//! - indentation and lines of comments are dropped, even inside a template literal. So are some spaces of a line without quotes and slashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -113,7 +113,7 @@ impl Joined {
                     "{file} has `{line}`: put `export` before a declaration"
                 ),
             }
-            code.extend([bare.trim_start(), "\n"]);
+            code.extend([&tightened(bare.trim_start()), "\n"]);
         }
         self.code.push_str(&code);
         self.added.insert(file.to_owned());
@@ -157,6 +157,14 @@ fn without_comments(text: &str) -> impl Iterator<Item = &str> {
     lines.filter(|line| !line.trim().is_empty() && !line.trim_start().starts_with("//"))
 }
 
+/// Drops the spaces around `=` and after commas, unless the line may have a string, a regular expression or a comment.
+fn tightened(line: &str) -> String {
+    match line.contains(['"', '\'', '`', '/']) {
+        true => line.to_owned(),
+        false => line.replace(" = ", "=").replace(", ", ","),
+    }
+}
+
 /// The name that a line without indentation declares.
 fn declared_name(line: &str) -> Option<&str> {
     let kinds = [
@@ -195,6 +203,14 @@ mod tests {
         let code = "import { a } from \"node:fs\";\nimport { b as c } from \"node:fs\";\n\
             // other.mjs\nfunction one() {\nreturn 2\n* a;\n}\n// main.mjs\n(one)(\"//\");\n";
         assert_eq!(joined(&main, other).unwrap(), [HEAD, code, TAIL].concat());
+    }
+
+    #[test]
+    fn join_drops_spaces_only_outside_of_texts() {
+        assert_eq!(tightened("const [a, b] = f(c === d);"), "const [a,b]=f(c === d);");
+        for line in ["a = \"b, c\";", "a = `b, c`;", "a = /b, c/;"] {
+            assert_eq!(tightened(line), line);
+        }
     }
 
     #[test]

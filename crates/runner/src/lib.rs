@@ -15,6 +15,7 @@
 //! - `tunnel`: one request or WebSocket between a gateway and the node of a runner;
 //! - `socket`: a runner at its node;
 //! - `callers`: the side of the gateway, which finds or starts the actor;
+//! - `calls`: running, ended and failed calls, for operators;
 //! - `keyed`: calls with an idempotency key;
 //! - `serverless`: runners that connect when they are asked to;
 //! - `sql`: SQLite on the pages of an actor, for runners that have none and for operators;
@@ -24,6 +25,7 @@
 //! Not here: HTTP routes, tokens and WebSocket frames (`clinch-gateway`).
 
 mod callers;
+mod calls;
 mod directory;
 mod eviction;
 mod inspect;
@@ -39,6 +41,8 @@ mod storage;
 mod tunnel;
 
 pub use callers::{ActorSocket, HostedActor, NO_RUNNER, Request, Response, SocketEvent, Upload};
+pub use calls::{ActorCalls, EndedCall, FailedCall, ON_QUEUE_SEND, ON_REQUEST, Report, RunningCall, Watch};
+pub use clinch_actor::trace::Source;
 pub use directory::{RunnerInfo, RunnerStatus};
 pub use eviction::Eviction;
 pub use inspect::StoredActor;

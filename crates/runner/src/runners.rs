@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
+use clinch_actor::trouble::{FailedStarts, Troubles};
 use clinch_actor::{BoxFuture, Ctx, Registry};
 use clinch_client::{Recent, Router};
 use clinch_seams::{NodeRng, Tasks};
@@ -17,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::callers::{Names, Places, Request, Sleepers};
+use crate::calls::{Calls, Subject};
 use crate::directory::{Directory, Gossip, List, RunnerInfo};
 use crate::keyed::KeysInUse;
 use crate::pools::{PoolCache, PoolChange, Pools, Serverless, check_pool_name};
@@ -73,6 +75,7 @@ pub struct Parts {
     pub clock: Arc<dyn Clock>,
     pub cluster: Box<dyn ClusterView>,
     pub codec: ActionCodec,
+    pub troubles: Troubles,
     /// Whether the Rust types are examples, over which hosted names win.
     pub has_examples: bool,
     /// Whether runners without the preload are refused.
@@ -102,6 +105,8 @@ pub struct Runners {
     pub(crate) names: Names,
     pub(crate) places: Places,
     pub(crate) sleepers: Sleepers,
+    pub(crate) calls: Calls,
+    pub(crate) failed_starts: FailedStarts,
     pub(crate) web: Web,
     #[cfg(feature = "sql")]
     pub(crate) sql_threads: crate::sql::Threads,
@@ -131,6 +136,10 @@ pub(crate) enum PeerRequest {
     HasRequest(SocketId),
     /// Ends the runner of this socket for good.
     Evict(SocketId),
+    /// → what the receiver knows of the calls of this actor.
+    Calls(Subject),
+    /// → the hashes of what runners have lately reported to the receiver.
+    Heard,
 }
 
 impl Runners {
@@ -163,6 +172,8 @@ impl Runners {
             names: Names::default(),
             places: Places::default(),
             sleepers: Sleepers::default(),
+            calls: Calls::new(parts.troubles),
+            failed_starts: FailedStarts::default(),
             web: Web::default(),
             #[cfg(feature = "sql")]
             sql_threads: Default::default(),
@@ -177,12 +188,14 @@ impl Runners {
             next_tunnel: AtomicU64::new((seed >> 64) as u64),
         });
         runners.tasks.spawn_until_stop(runners.clone().gossip());
+        runners.tasks.spawn_until_stop(runners.clone().sweep_calls());
         let registry = registry
             .clone()
             .built_in::<Pools>(hosted::POOLS)
             .built_in::<Record>(hosted::PREFIX);
         let registry = registry
             .data(Arc::downgrade(&runners))
+            .data(runners.failed_starts.clone())
             .data(crate::inspect::READER);
         (runners, registry)
     }
@@ -254,6 +267,8 @@ impl Runners {
             PeerRequest::Drain(namespace, key) => codec::encode(&self.drain_here(&namespace, &key)),
             PeerRequest::Evict(socket) => codec::encode(&self.evict_here(socket)),
             PeerRequest::HasRequest(socket) => codec::encode(&self.requests.has(socket)),
+            PeerRequest::Calls(subject) => codec::encode(&self.calls.of(&subject)),
+            PeerRequest::Heard => codec::encode(&self.calls.heard()),
         });
         match answer {
             Ok(answer) => inbound.respond(answer.into()),

@@ -1,12 +1,13 @@
-//! Counts the calls of clients to hosted actors, for the overview. They go to a runner, so no shard sees them.
+//! Counts and watches the calls of clients to hosted actors, for operators. They go to a runner, so no shard sees them.
 //!
-//! Invariant: nothing here changes or holds back a request, a response or a frame.
+//! Invariant: nothing here changes or holds back a request, a response or a frame, apart from the headers of a trace.
 //! Not here: the counters (the backend); calls from Rust, which the shard of the storage actor counts.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use clinch_runner::Response;
+use clinch_runner::{Headers, ON_QUEUE_SEND, ON_REQUEST, Response, Source, Watch};
 use clinch_types::{ActorError, ActorId};
 use http::HeaderMap;
 use tokio::time::Instant;
@@ -33,19 +34,36 @@ fn encoding_named(name: Option<&str>) -> Encoding {
     }
 }
 
+fn action_of(address: &Address) -> Cow<'_, str> {
+    let name = address.path.strip_prefix("/action/").unwrap_or_default();
+    percent::path(name).unwrap_or(name.into())
+}
+
+/// Begins to watch an HTTP request, if [`request`] counts it. `headers` are those for the runner.
+pub(super) fn watch<'a>(hosted: &Hosted<'a>, address: &Address, headers: &mut Headers) -> Option<Watch<'a>> {
+    let what = match address.kind() {
+        "action" => action_of(address),
+        "queue" => ON_QUEUE_SEND.into(),
+        "request" => ON_REQUEST.into(),
+        _ => return None,
+    };
+    let watch = hosted
+        .runners
+        .watch(&hosted.actor, &what, Watch::source_in(headers));
+    watch.pass_trace(headers);
+    Some(watch)
+}
+
 /// Counts an HTTP request, if it is an action, a queue message or a raw request.
 pub(super) fn request(
     gateway: &Gateway,
-    hosted: &Hosted<'_>,
+    (hosted, watch): (&Hosted<'_>, Option<Watch<'_>>),
     (address, headers): (&Address, &HeaderMap),
     took: Duration,
     answered: &Result<Response, HttpError>,
 ) {
     let (what, fails_from) = match address.kind() {
-        "action" => {
-            let name = address.path.strip_prefix("/action/").unwrap_or_default();
-            (percent::path(name).unwrap_or(name.into()), 400)
-        }
+        "action" => (action_of(address), 400),
         "queue" => ("queue message".into(), 400),
         // A status such as 404 is an ordinary answer of a raw handler.
         "request" => ("raw request".into(), 500),
@@ -62,9 +80,13 @@ pub(super) fn request(
         }
         Err(error) => Some(error.error().clone()),
     };
+    let actor = answered.as_ref().ok().map(|response| response.actor);
+    if let Some(watch) = watch {
+        watch.end(actor, error.as_ref());
+    }
     gateway.backend.count_hosted(HostedCall {
         name: hosted.actor.name(),
-        actor: answered.as_ref().ok().map(|response| response.actor),
+        actor,
         what: &what,
         took,
         error: error.as_ref(),
@@ -74,26 +96,29 @@ pub(super) fn request(
 /// Counts the actions on one WebSocket.
 pub(crate) struct SocketCalls<'a> {
     gateway: &'a Gateway,
-    name: &'a str,
+    hosted: &'a Hosted<'a>,
     actor: ActorId,
+    /// The span that has opened the socket.
+    source: Option<Source>,
     /// `None` if the socket carries no actions.
     dialect: Option<Dialect>,
-    pending: BTreeMap<u64, (String, Instant)>,
+    pending: BTreeMap<u64, (String, Instant, Watch<'a>)>,
 }
 
 impl<'a> SocketCalls<'a> {
     /// For a socket to this address, whose client has named this encoding.
     pub(crate) fn of(
         gateway: &'a Gateway,
-        hosted: &'a Hosted<'_>,
-        actor: ActorId,
+        hosted: &'a Hosted<'a>,
+        (actor, source): (ActorId, Option<Source>),
         (address, encoding): (&Address, Option<&str>),
     ) -> Self {
         let dialect = Dialect::new(encoding_named(encoding), true, Writer::JavaScript);
         Self {
             gateway,
-            name: hosted.actor.name(),
+            hosted,
             actor,
+            source,
             dialect: (address.kind() == "connect").then_some(dialect),
             pending: BTreeMap::new(),
         }
@@ -108,7 +133,8 @@ impl<'a> SocketCalls<'a> {
                 self.pending.pop_first();
             }
             let name = name[..name.floor_char_boundary(NAME_MAX)].to_owned();
-            self.pending.insert(id, (name, Instant::now()));
+            let watch = self.hosted.runners.watch(&self.hosted.actor, &name, self.source);
+            self.pending.insert(id, (name, Instant::now(), watch));
         }
     }
 
@@ -116,10 +142,11 @@ impl<'a> SocketCalls<'a> {
     pub(crate) fn received(&mut self, frame: &[u8]) {
         if let Some(dialect) = self.dialect.filter(|_| !self.pending.is_empty())
             && let Some((id, error)) = answers::of_frame(dialect.encoding, frame)
-            && let Some((what, began)) = self.pending.remove(&id)
+            && let Some((what, began, watch)) = self.pending.remove(&id)
         {
+            watch.end(Some(self.actor), error.as_ref());
             self.gateway.backend.count_hosted(HostedCall {
-                name: self.name,
+                name: self.hosted.actor.name(),
                 actor: Some(self.actor),
                 what: &what,
                 took: began.elapsed(),

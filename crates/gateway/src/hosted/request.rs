@@ -111,6 +111,7 @@ async fn pass(
     };
     // Unless the node of the runner says otherwise.
     let idempotency = key.is_some().then_some(Idempotency::Ignored);
+    let watch = counting::watch(hosted, address, &mut headers);
     let method = parts.method.as_str().to_owned();
     let request = clinch_runner::Request {
         method,
@@ -133,7 +134,7 @@ async fn pass(
     }
     counting::request(
         gateway,
-        hosted,
+        (hosted, watch),
         (address, &parts.headers),
         began.elapsed(),
         &answered,

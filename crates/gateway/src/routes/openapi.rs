@@ -80,6 +80,8 @@ mod tests {
         }
         expected.insert("/gateway/{actor}/inspector/action/{action}".to_owned());
         expected.insert("/gateway/{actor}/inspector/workflow/{command}".to_owned());
+        // Only TypeScript actors have it.
+        expected.insert("/gateway/{actor}/inspector/calls".to_owned());
         for what in ["execute", "query", "export"] {
             expected.insert(format!("/gateway/{{actor}}/inspector/database/{what}"));
         }

@@ -163,6 +163,7 @@ fn of_runners() -> Vec<Route> {
         at_once("GET /runners/names", runners::names).open_to(SecretInNamespace),
         at_once("GET /pools/{pool}/nodes", runners::of_pool).open_to(SecretInNamespace),
         row!("POST /runners/{key}/drain", runners::drain).open_to(SecretInNamespace).without_permit(),
+        at_once("POST /runners/reports", runners::report).open_to(SecretInNamespace).body_max(ACTION_MAX).audit(IfRefused),
         at_once("GET /datacenters", pools::datacenters).open_to(SecretInNamespace),
         row!("GET /pools", pools::list).open_to(SecretInNamespace),
         row!("GET /pools/{pool?}", pools::show).open_to(SecretInNamespace),

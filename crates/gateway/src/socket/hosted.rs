@@ -50,6 +50,7 @@ pub(super) async fn accept<'a>(
             return None;
         }
     };
+    let source = clinch_runner::Watch::source_in(&headers);
     let connected = Box::pin(async {
         if opening.address.path == INSPECTOR {
             // The runner wants a token of its own.
@@ -92,7 +93,12 @@ pub(super) async fn accept<'a>(
     let mut client = ClientSocket::new(socket, context);
     let (address, encoding) = (opening.address, opening.protocols.encoding);
     Some(Box::pin(async move {
-        let calls = SocketCalls::of(gateway, &hosted, actor.actor(), (&address, encoding.as_deref()));
+        let calls = SocketCalls::of(
+            gateway,
+            &hosted,
+            (actor.actor(), source),
+            (&address, encoding.as_deref()),
+        );
         drop((address, encoding));
         let (ending, of_client) = run(&mut client, &mut actor, calls, lapse, context).await;
         let to_client = Box::pin(async {

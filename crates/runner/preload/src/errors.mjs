@@ -1,50 +1,59 @@
-// Errors in the form of RivetKit's native module: logs those of actions, and makes those of the preload.
+// Errors in the form of RivetKit's native module: logs and reports those of handlers, and makes those of the preload.
 
 import process from "node:process";
-/** @import { Callback, Native } from "./wrap.mjs" */
+import { keyOf, reportFailure, wellFormed } from "./reports.mjs";
+/** @import { Handler } from "./handler.mjs" */
+/** @import { Native } from "./wrap.mjs" */
 
 /** Begins the message of an error for the native module. JSON follows. */
 const ERROR_PREFIX = "__RIVET_ERROR_JSON__:";
 /** The most characters of one error's stack in the log, and the most errors of a chain of causes. */
 const STACK_MAX = 8192;
-const CAUSES_MAX = 4;
+const CAUSES_MAX = 16;
+/** The most characters of the causes in a report, and of their stacks. */
+const REPORTED_MAX = 4000;
 
 /**
- * Logs the exceptions of an action that RivetKit hides from its caller.
- * @param {string} name
- * @param {Callback} action
- * @returns {Callback}
+ * Logs and reports an exception that no caller is told of.
+ * @param {Handler} handler
+ * @param {Native} payload
+ * @param {Native} thrown RivetKit's wrapper. Its cause is the exception, if that is an `Error`.
  */
-export function withLog(name, action) {
-  if (/^(silent|fatal)$/i.test(process.env.RIVET_LOG_LEVEL ?? "")) return action;
-  return (error, payload) =>
-    action(error, payload).catch((thrown) => {
-      try {
-        logException(name, payload.ctx, thrown);
-      } catch {
-        // It has a form that is not known here. The caller must still get it unchanged.
-      }
-      throw thrown;
-    });
+export function noteException(handler, { ctx, args, output }, thrown) {
+  try {
+    const described = JSON.parse(thrown.message.slice(ERROR_PREFIX.length));
+    const [{ kind, what }, code, errors] = [handler, `${described.group}.${described.code}`, new Set()];
+    for (let error = thrown.cause ?? described.message; error && errors.size < CAUSES_MAX && !errors.has(error); error = error.cause) errors.add(error);
+    // Not the other fields of an error, which often have the headers of a request.
+    const stacks = [...errors].map((error) => cut(String(error.stack ?? error), STACK_MAX)).join("\ncaused by: ");
+    if (args && !output && !described.public) logException(what, ctx, stacks);
+    const share = REPORTED_MAX / errors.size;
+    const cause = [...errors].map((error) => cut(`${error}`, share) + (/\n +at (.*)/.exec(error.stack)?.[1].replace(/.*/, " (at $&)") ?? "")).join("; caused by: ");
+    const isAnswer = kind === "call" && (described.public || described.group === "user");
+    const isStop = code === "actor.aborted" || (handler.isLasting && ctx.aborted());
+    // The node gets the message of a failed start from RivetKit, and hides it from callers if it has this code.
+    if (kind === "start") {
+      if (described.code === "internal_error") thrown.message = ERROR_PREFIX + JSON.stringify({ ...described, message: wellFormed(`\`${what}\`: ${cause}`) });
+    } else if (!handler.hasTimedOut && !isAnswer && !isStop) {
+      reportFailure(ctx, handler, { code, cause, stack: cut(stacks, REPORTED_MAX) }, [...errors].some((error) => error.group) ? handler.failedCall : []);
+    }
+  } catch {
+    // It has a form that is not known here. The caller must still get it unchanged.
+  }
 }
+
+/** @type {(text: string, max: number) => string} */
+const cut = (text, max) => (text.length > max ? `${text.slice(0, max / 2)} … ${text.slice(-max / 2)}` : text);
 
 /**
  * @param {string} action
  * @param {Native} ctx
- * @param {Error} thrown RivetKit's wrapper. Its cause is the exception, if that is an `Error`.
+ * @param {string} stacks
  */
-function logException(action, ctx, thrown) {
-  const described = JSON.parse(thrown.message.slice(ERROR_PREFIX.length));
-  if (described.public) return;
-  const stacks = [];
-  // Not the other fields of an error, which often have the headers of a request.
-  for (let cause = thrown.cause ?? described.message; cause && stacks.length < CAUSES_MAX; cause = cause.cause) {
-    const stack = String(cause.stack ?? cause);
-    stacks.push(stack.length > STACK_MAX ? `${stack.slice(0, STACK_MAX / 2)} … ${stack.slice(-STACK_MAX / 2)}` : stack);
-  }
-  const key = ctx.key().map((/** @type {Native} */ part) => part.stringValue ?? part.numberValue);
-  const actor = `${ctx.name()} ${JSON.stringify(key)} (${ctx.actorId()})`;
-  const text = `clinch: action ${action} of actor ${actor} has thrown: ${stacks.join("\ncaused by: ")}`;
+function logException(action, ctx, stacks) {
+  if (/^(silent|fatal)$/i.test(process.env.RIVET_LOG_LEVEL ?? "")) return;
+  const actor = `${ctx.name()} ${JSON.stringify(keyOf(ctx))} (${ctx.actorId()})`;
+  const text = `clinch: action ${action} of actor ${actor} has thrown: ${stacks}`;
   // A caller's text must neither begin a line of the log nor control a terminal.
   /** @param {string} one */
   const escape = (one) => (one === "\n" ? "\n  " : `\\u{${one.charCodeAt(0).toString(16)}}`);

@@ -3,6 +3,7 @@
 import { SQL } from "./own-sql.mjs";
 import { gateOf } from "./ownership.mjs";
 import { askNode } from "./serving.mjs";
+import { noteTrace } from "./traces.mjs";
 /** @import { Callback } from "./wrap.mjs" */
 
 /** The header by which a node promises that it will not run this call again. */
@@ -22,6 +23,7 @@ export const withoutReruns = ({ onBeforeConnect, onRequest }) => ({
       // Not the fence, for which a commit from before the call would do.
       else await Promise.all([gate.track(gate.execute(SQL.fence)), gate.confirm()]);
     }
+    if (uri.startsWith("/action/")) noteTrace(payload);
     return onBeforeConnect?.(error, payload);
   },
   onRequest: onRequest && (async (error, payload) => (payload?.request?.uri === MARK_PATH ? { status: 404, headers: {} } : onRequest(error, payload))),

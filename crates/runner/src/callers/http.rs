@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use clinch_types::keyed::CallKey;
+use clinch_actor::trace::Source;
+use clinch_types::keyed::{Answer, CallKey};
 use clinch_types::{ActorError, ActorId, CallError, Capability, code, group, limits};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
@@ -221,13 +222,30 @@ impl Runners {
     pub(crate) async fn action(
         self: &Arc<Self>,
         actor: &HostedActor,
-        name: &str,
-        args: &[u8],
-        key: Option<String>,
+        (name, args): (&str, &[u8]),
+        (key, source): (Option<String>, Option<Source>),
         timeout: Duration,
-    ) -> Result<clinch_types::keyed::Answer, CallError> {
-        let request = (self.codec.request)(name, args)?;
-        let (has_key, key) = (key.is_some(), key.map(|key| CallKey::of_action(key, name)));
+    ) -> Result<Answer, CallError> {
+        let mut request = (self.codec.request)(name, args)?;
+        let watch = self.watch(actor, name, source);
+        watch.pass_trace(&mut request.headers);
+        let key = key.map(|key| CallKey::of_action(key, name));
+        let result = self.answer_to(actor, request, key, timeout).await;
+        match &result {
+            Ok(answer) => watch.end(None, answer.as_ref().err()),
+            Err(error) => watch.end(None, Some(&error.clone().into_actor_error())),
+        }
+        result
+    }
+
+    async fn answer_to(
+        self: &Arc<Self>,
+        actor: &HostedActor,
+        request: Request,
+        key: Option<CallKey>,
+        timeout: Duration,
+    ) -> Result<Answer, CallError> {
+        let has_key = key.is_some();
         let mut response = Box::pin(self.request(actor, request, key, timeout)).await?;
         if has_key {
             // The node of the runner has converted it, to record it.

@@ -9,6 +9,7 @@ mod websocket;
 use std::sync::Arc;
 use std::time::Duration;
 
+use clinch_actor::trace::{Phase, phase};
 use clinch_types::{
     ActorError, ActorId, CallError, Capability, CreateSpec, Key, NodeId, Target, code, group, hosted, planted,
 };
@@ -20,6 +21,7 @@ pub use self::http::{Request, Response, Upload};
 pub(crate) use self::names::Names;
 pub(crate) use self::websocket::Sleepers;
 pub use self::websocket::{ActorSocket, SocketEvent};
+use crate::calls::Subject;
 use crate::directory::Wanted;
 use crate::pools::residency::Residency;
 use crate::protocol::{ResponseHead, TunnelId};
@@ -48,6 +50,8 @@ pub struct HostedActor {
     name: Arc<str>,
     address: Address,
     create: Option<CreateSpec>,
+    /// The key of an actor that is named by its id, if its calls are watched.
+    key_of_id: Key,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -63,6 +67,24 @@ impl HostedActor {
             name: name.into(),
             address: Address::Id(id),
             create: None,
+            key_of_id: Key::empty(),
+        }
+    }
+
+    pub(crate) fn with_key(self, key_of_id: Key) -> Self {
+        Self { key_of_id, ..self }
+    }
+
+    pub(crate) fn subject(&self) -> Subject {
+        let (key, id) = match &self.address {
+            Address::Id(id) => (&self.key_of_id, Some(*id)),
+            Address::Key(key) => (key, None),
+        };
+        Subject {
+            namespace: self.namespace.clone(),
+            name: self.name.clone(),
+            key: key.clone(),
+            id,
         }
     }
 
@@ -73,6 +95,7 @@ impl HostedActor {
             name: name.into(),
             address: Address::Key(key),
             create,
+            key_of_id: Key::empty(),
         }
     }
 
@@ -145,12 +168,16 @@ enum Located {
 /// The code of [`start_failed`].
 pub(crate) const START_FAILED: &str = "actor_wake_retries_exceeded";
 
+/// RivetKit writes the steps of a start before the code and the text of its error.
+pub(crate) fn cause_of_start(message: &str) -> &str {
+    message
+        .split_once("runtime startup preamble: ")
+        .map_or(message, |(_, cause)| cause)
+}
+
 /// The error for callers. As with an action, they get the text of a `UserError`, but not that of another exception.
 pub(crate) fn start_failed(name: &str, message: &str) -> CallError {
-    // RivetKit writes the steps of the start before the code and the text of the error.
-    let cause = message
-        .split_once("runtime startup preamble: ")
-        .map_or(message, |(_, cause)| cause);
+    let cause = cause_of_start(message);
     let message = match cause.contains("internal_error: ") {
         true => "it has thrown an exception, which is in the log of its runner",
         false => cause,
@@ -173,7 +200,8 @@ struct Call<'a> {
 impl Call<'_> {
     /// Opens a tunnel to the running actor. `None` if there is nothing to do for the purpose. A WebSocket that is resumed has an `id`.
     async fn open(mut self, id: Option<TunnelId>, timeout: Duration) -> Result<Option<Opened>, CallError> {
-        let (runners, actor, deadline) = (self.runners, self.actor, Instant::now() + timeout);
+        let (runners, actor, began) = (self.runners, self.actor, Instant::now());
+        let deadline = began + timeout;
         let cache_key = (actor.namespace.clone(), actor.name.clone(), actor.address.clone());
         let mut cached = self.cached_place(&cache_key).await;
         let mut pause = Duration::ZERO;
@@ -197,7 +225,12 @@ impl Call<'_> {
                 Located::Wait(reason) => reason,
                 Located::At(at, last) => {
                     let id = id.unwrap_or_else(|| runners.draw_tunnel());
-                    match self.attempt(at, last, id, deadline).await? {
+                    let traced = self.purpose.trace().map(|trace| (trace, Instant::now()));
+                    let attempted = self.attempt(at, last, id, deadline).await?;
+                    if let (Some((trace, sent)), Ok(_)) = (traced, &attempted) {
+                        phase(trace, Phase::Queue, sent.elapsed(), sent - began);
+                    }
+                    match attempted {
                         Ok(opened) if is_cached => return Ok(Some(opened)),
                         Ok(opened) => {
                             runners.places.0.insert(cache_key, (at, asked));
@@ -374,6 +407,12 @@ impl Runners {
             without_runner: None,
             has_waited: false,
         }
+    }
+
+    /// The id that this actor had when this node last called it.
+    pub(crate) fn last_id_of(&self, actor: &HostedActor) -> Option<ActorId> {
+        let key = (actor.namespace.clone(), actor.name.clone(), actor.address.clone());
+        self.places.0.get(&key).map(|(at, _)| at.id)
     }
 
     pub(crate) fn no_runner(&self, actor: &HostedActor, pool: &str) -> String {

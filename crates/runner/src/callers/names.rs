@@ -163,8 +163,8 @@ impl Runners {
             return Ok(None);
         };
         let name = hosted::shown_name(&view.info.name);
-        let actor =
-            hosted::is_hosted(&view.info.name).then(|| HostedActor::by_id(id, &view.info.namespace, name));
+        let actor = hosted::is_hosted(&view.info.name)
+            .then(|| HostedActor::by_id(id, &view.info.namespace, name).with_key(view.info.key.clone()));
         self.names.ids.insert(id, actor.clone());
         Ok(actor)
     }

@@ -44,7 +44,7 @@ impl Runners {
         }
     }
 
-    fn peers(&self) -> Vec<NodeId> {
+    pub(crate) fn peers(&self) -> Vec<NodeId> {
         let routes = self.router.routes();
         routes
             .nodes

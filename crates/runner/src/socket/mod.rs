@@ -6,6 +6,7 @@
 //! - `session`: reading, writing and pings;
 //! - `moving`: which actors leave it, and when;
 //! - `probe`: whether the JavaScript of a plain runner still runs;
+//! - `phases`: the waits of traced requests;
 //! - `actor`: the task of one actor, which runs its generations one after the other;
 //! - `generation`, with its `tunnels` and its `queue` of what waits for the storage actor.
 
@@ -14,6 +15,7 @@ mod admission;
 mod gather;
 mod generation;
 mod moving;
+mod phases;
 mod probe;
 mod queue;
 mod session;

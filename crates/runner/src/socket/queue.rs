@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::Socket;
 use super::actor::FENCE_MISMATCH;
 use super::gather::Gather;
+use super::phases::Phases;
 use crate::protocol::{KvAnswer, KvOp, SqlOp, SqliteAnswer, SqliteOp, SqliteRequest, ToRunner};
 use crate::sql::Engine;
 use crate::storage::messages::FencedChange;
@@ -51,6 +52,9 @@ pub(super) struct Queue<'a> {
     pub(super) defers_token: bool,
     /// Why the generation cannot go on.
     pub(super) failure: &'a SetOnce<StoreError>,
+    pub(super) phases: &'a Phases,
+    /// When the last request that may have committed began and ended.
+    pub(super) last_commit: Option<(Instant, Instant)>,
 }
 
 impl Queue<'_> {
@@ -115,11 +119,15 @@ impl Queue<'_> {
     }
 
     async fn release(&self, held: Vec<Held>) {
+        let asked = Instant::now();
         let confirmed = match planted!("runner-no-confirm") {
             true => Ok(0),
             false => attempt(self.failure, self.store.confirm()).await,
         };
         for (downlink, down, share) in held {
+            if matches!(down, Down::Response(_)) {
+                self.phases.answered(downlink.id(), asked, self.last_commit);
+            }
             match &confirmed {
                 Ok(_) => downlink.send_held(down, share),
                 Err(error) => downlink.send(Down::perhaps(format!("the actor was stopped, because {error}"))),
@@ -153,7 +161,9 @@ impl Queue<'_> {
 
     async fn sqlite(&mut self, request: SqliteRequest, op: SqliteOp) {
         self.check_layout();
+        let began = (!matches!(op, SqliteOp::GetPages { .. })).then(Instant::now);
         let answer = attempt(self.failure, self.sqlite.run(op)).await;
+        self.last_commit = began.map(|began| (began, Instant::now())).or(self.last_commit);
         self.answer(request, answer).await;
     }
 

@@ -15,6 +15,7 @@ use super::record::{Outcome, Place, Record};
 use super::snapshot::{Exports, Snapshot};
 use super::supervisor::{self, Changes};
 use super::{PIECE_BYTES, input};
+use crate::calls::starts::Starts;
 use crate::inspect;
 
 /// The actions of both built-in actors: one argument with the bytes of a request.
@@ -208,6 +209,7 @@ impl Record {
             Change::Adopt { .. } => answer(&Adopted::No),
             Change::DestroyAsleep => {
                 if self.place.is_none() {
+                    Starts(c).forget();
                     c.destroy();
                 }
                 answer(&self.place.is_none())
@@ -241,13 +243,24 @@ impl Record {
             FencedChange::KvDelete(keys) => keys.into_iter().try_for_each(|key| kv.delete(key))?,
             FencedChange::KvDeleteRange(start, end) => return answer(&delete_some(&kv, &start, &end)?),
             FencedChange::SetAlarm(alarm) => self.alarm = alarm,
-            FencedChange::End(Outcome::Destroyed) => c.destroy(),
-            FencedChange::End(outcome) => {
-                self.end(outcome, c.now());
-                self.settle(c)?;
+            FencedChange::End(Outcome::Destroyed) => {
+                Starts(c).forget();
+                c.destroy();
             }
+            FencedChange::End(outcome) => self.end_and_settle(c, outcome)?,
         }
         answer(&())
+    }
+
+    pub(super) fn end_and_settle(&mut self, c: &Ctx<Self>, outcome: Outcome) -> Result<(), Error> {
+        let had_failed = self.failures.is_some();
+        self.end(outcome, c.now());
+        match self.failures() {
+            Some(failures) => Starts(c).failed(&failures),
+            None if had_failed => Starts(c).forget(),
+            None => {}
+        }
+        self.settle(c)
     }
 
     /// Gives the place to the socket of a runner that has the generation.
@@ -257,8 +270,7 @@ impl Record {
             Some(None) if pool == self.pool => Adopted::Starting,
             // Its callers have their errors, and a node up to release 0.1.2 runs their calls again. So no commit may come by another socket.
             Some(runner) if *runner == place.runner && is_durable => {
-                self.end(Outcome::Lost, c.now());
-                return self.settle(c).map(|()| Adopted::No);
+                return self.end_and_settle(c, Outcome::Lost).map(|()| Adopted::No);
             }
             Some(runner) if *runner == place.runner || planted!("runner-fence-without-key") => {
                 Adopted::Leftover

@@ -52,9 +52,11 @@ pub(super) async fn call(c: Ctx<Record>, mut args: Args) -> Result<Vec<u8>, Erro
         ));
     };
     let runners = Runners::of(&c).ok_or_else(|| Error::internal("the node is stopping"))?;
-    let actor = HostedActor::by_id(c.id(), c.namespace(), hosted::shown_name(c.name()));
+    let actor =
+        HostedActor::by_id(c.id(), c.namespace(), hosted::shown_name(c.name())).with_key(c.key().clone());
+    let (call, source) = ((&*action, &*arguments), clinch_actor::trace::source_of(&c));
     if let key @ Some(_) = args.take("idempotency key")? {
-        let result = runners.action(&actor, &action, &arguments, key, CALL_MAX).await;
+        let result = runners.action(&actor, call, (key, source), CALL_MAX).await;
         // The next attempt of a send finds the outcome by its key.
         let result = if c.is_sent() {
             result.map_err(not_executed)
@@ -71,7 +73,7 @@ pub(super) async fn call(c: Ctx<Record>, mut args: Args) -> Result<Vec<u8>, Erro
         c.kv().put_bytes(key, Vec::new()).map(|()| is_first)
     });
     let result = match is_first.await? {
-        true => runners.action(&actor, &action, &arguments, None, CALL_MAX).await,
+        true => runners.action(&actor, call, (None, source), CALL_MAX).await,
         false => Err(CallError::Perhaps {
             reason: format!("the owner of the actor changed while `{action}` ran"),
         }),

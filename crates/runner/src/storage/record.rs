@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::database::Database;
 use super::import::turns::Import;
 use super::{ERRORS, REPLACED};
+use crate::calls::starts::Failures;
 use crate::protocol::TunnelId;
 
 /// The first and the longest pause before an actor that has failed is started without a caller.
@@ -158,6 +159,16 @@ impl Record {
             }
             Outcome::Destroyed => (false, Vec::new()),
         };
+    }
+
+    /// The generations in a row that have failed. They stay while the next one runs.
+    pub(super) fn failures(&self) -> Option<Failures<'_>> {
+        let (count, message) = self.failures.as_ref().filter(|_| !self.is_being_imported())?;
+        Some(Failures {
+            count: *count,
+            message,
+            is_new: *count + u32::from(self.place.is_some()) >= self.generation,
+        })
     }
 
     /// The pause after which the actor must be started, if it must.

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use clinch_actor::{Ctx, Error};
 use clinch_types::hosted;
-use futures_util::future::{OptionFuture, join};
+use futures_util::future::{OptionFuture, join3};
 use tokio::sync::watch;
 
 use super::record::{Outcome, PAUSE_MIN, Place, Record};
 use crate::callers::HostedActor;
+use crate::calls::starts::Starts;
 use crate::runners::Runners;
 use crate::serverless;
 use crate::socket::lost_after;
@@ -28,6 +29,11 @@ pub(super) struct Changes(watch::Sender<u64>);
 pub(super) fn spawn(record: &Record, c: &Ctx<Record>) {
     let (changes, place, pool) = (record.changes, record.place.clone(), record.pool.clone());
     let (pause, is_assigned) = (record.start_after(c.now()), record.is_assigned);
+    let failures = record.failures();
+    if let Some(failures) = failures.as_ref().filter(|_| place.is_none()) {
+        Starts(c).show(failures, pause);
+    }
+    let has_failed = failures.is_some();
     c.keep_awake(async move |c| {
         let latest = &c.vars().changes.0;
         latest.send_modify(|latest| *latest = changes.max(*latest));
@@ -43,7 +49,10 @@ pub(super) fn spawn(record: &Record, c: &Ctx<Record>) {
             match (place, pause) {
                 (Some(place), _) => {
                     let start = OptionFuture::from(is_assigned.then(|| Box::pin(task.start_assigned())));
-                    task.unless_changed(join(task.watch(&place), start)).await;
+                    let recovers = has_failed && place.runner.is_some();
+                    let recovery = OptionFuture::from(recovers.then(|| Box::pin(task.note_recovery())));
+                    task.unless_changed(join3(task.watch(&place), start, recovery))
+                        .await;
                 }
                 (None, Some(pause)) => drop(task.start(pause).await),
                 (None, None) => {}
@@ -98,8 +107,7 @@ impl Task<'_> {
             let (changes, outcome) = (self.changes, outcome.clone());
             let ended = self.c.try_update(move |record, c| {
                 if record.changes == changes {
-                    record.end(outcome, c.now());
-                    record.settle(c)?;
+                    record.end_and_settle(c, outcome)?;
                 }
                 Ok::<(), Error>(())
             });
@@ -129,6 +137,13 @@ impl Task<'_> {
             }
         }
         std::future::pending().await
+    }
+
+    /// Stops showing the actor as crashed once this generation runs.
+    async fn note_recovery(&self) {
+        if self.runners.start(&self.actor).await.is_ok() {
+            Starts(self.c).forget();
+        }
     }
 
     /// Starts an assigned generation, unless the caller that has created the actor does.

@@ -57,6 +57,16 @@ pub(crate) enum Purpose {
     Sleep,
 }
 
+impl Purpose {
+    /// The span of a request.
+    pub(crate) fn trace(&self) -> Option<clinch_types::TraceContext> {
+        let (Self::Request(head, _) | Self::Keyed(_, head, _)) = self else {
+            return None;
+        };
+        crate::calls::trace_in(&head.headers)
+    }
+}
+
 /// From the gateway.
 #[derive(Debug, Encode, Decode)]
 pub(crate) enum Up {

@@ -65,6 +65,11 @@ impl State {
         self.get("place").is_some()
     }
 
+    /// Whether its last generation that has ended has failed.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.get("failures").is_some()
+    }
+
     /// Whether the actor starts without a caller.
     pub(super) fn is_awake(&self) -> bool {
         self.is_on_runner() || self.get("restart") == Some(&Value::Bool(true))

@@ -148,6 +148,8 @@ impl Node {
         let simulated = platform.seed.is_some();
         let (rng, clock) = (Arc::new(NodeRng::new(platform.seed)), platform.clock);
         let metrics = Metrics::of_process();
+        #[cfg(feature = "otlp")]
+        crate::telemetry::tracer::install();
         note_stage("it reads its data directory");
         if platform.store.is_none()
             && let Some(written) = opening::last_written(&config)
@@ -314,6 +316,7 @@ impl Node {
                 clock: clock.clone(),
             }),
             codec: clinch_gateway::ACTION_CODEC,
+            troubles: dispatcher.calls.troubles.clone(),
             has_examples: registry.data_of(TypeId::of::<ExampleActors>()).is_some(),
             requires_durable: tuning.runners.require_durable,
         };

@@ -41,6 +41,7 @@ const MODULES: &[(&str, &str)] = modules![
     "actions",
     "actor",
     "actors",
+    "calls",
     "changes",
     "chart",
     "cluster",

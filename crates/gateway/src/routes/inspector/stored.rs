@@ -12,6 +12,7 @@ use clinch_types::group;
 use http::Method;
 use serde_json::{Value, json};
 
+use super::calls::Calls;
 use super::{NOT_WOKEN, database};
 use crate::call::{self, broken_output};
 use crate::codec::cbor::{self, rewrite::inbound};
@@ -43,6 +44,11 @@ pub(super) async fn answer(
         let output = call::with_permit(gateway, gateway.config.call_timeout(), stored.sql(request));
         return database::response_of(&output.await?);
     }
+    let calls = Calls::of(gateway, request.headers(), hosted.runners, &actor);
+    if request.method() == Method::GET && path == "calls" {
+        let _permit = gateway.admit()?;
+        return Ok(json_of(&json!(calls.read().await)));
+    }
     if request.method() != Method::GET || !["state", "summary", "workflow-history"].contains(&path) {
         return hosted::inspect(gateway, request, address, hosted).await;
     }
@@ -58,23 +64,24 @@ pub(super) async fn answer(
             live => Ok(live?),
         },
         Ok(reason) = stored.until_without_runner() => Err(reason),
+        reason = Box::pin(calls.until_busy()), if path == "summary" => Err(reason),
         () = tokio::time::sleep(RUNNER_MAX) => Err(format!("its runner has not answered within {RUNNER_MAX:?}")),
     };
     let _permit = gateway.admit()?;
     match live {
         Ok(live) if path == "summary" && live.status().is_success() => {
-            with_work(with_collections(live, &stored).await?, &stored).await
+            with_work(with_collections(live, &stored).await?, &stored, &calls).await
         }
         Ok(live) if path == "state" && live.status().is_success() => {
             Ok(respond(JSON, with_collections(live, &stored).await?))
         }
         // Older versions lack some of these routes, and none can show a `BigInt`.
         Ok(live) if live.status() == http::StatusCode::NOT_FOUND || live.status().is_server_error() => {
-            Ok(json_of(&shown(&stored, path).await?))
+            Ok(json_of(&shown(&stored, &calls, path).await?))
         }
         Ok(live) => Ok(live),
         Err(reason) => {
-            let mut shown = shown(&stored, path).await?;
+            let mut shown = shown(&stored, &calls, path).await?;
             shown[NOT_WOKEN] = reason.into();
             Ok(json_of(&shown))
         }
@@ -140,14 +147,19 @@ async fn with_collections(live: Response, stored: &StoredActor<'_>) -> Result<Ve
 }
 
 /// Adds what the summary of a runner lacks.
-async fn with_work(summary: Vec<u8>, stored: &StoredActor<'_>) -> Result<Response, HttpError> {
+async fn with_work(
+    summary: Vec<u8>,
+    stored: &StoredActor<'_>,
+    calls: &Calls<'_>,
+) -> Result<Response, HttpError> {
     let Some(members) = summary.strip_prefix(b"{") else {
         return Ok(respond(JSON, summary));
     };
-    let work = work(stored)
+    let mut work = work(stored)
         .await
-        .unwrap_or_else(|error| json!({ "notRead": error.error().message }))
-        .to_string();
+        .unwrap_or_else(|error| json!({ "notRead": error.error().message }));
+    work["warnings"] = calls.warnings().await;
+    let work = work.to_string();
     Ok(respond(
         JSON,
         [&work.as_bytes()[..work.len() - 1], b",", members].concat(),
@@ -155,7 +167,7 @@ async fn with_work(summary: Vec<u8>, stored: &StoredActor<'_>) -> Result<Respons
 }
 
 /// The answer for a path, from the stored data alone.
-async fn shown(stored: &StoredActor<'_>, path: &str) -> Result<Value, HttpError> {
+async fn shown(stored: &StoredActor<'_>, calls: &Calls<'_>, path: &str) -> Result<Value, HttpError> {
     let mut shown = json!({});
     if path != "state" {
         shown = work(stored).await?;
@@ -172,6 +184,7 @@ async fn shown(stored: &StoredActor<'_>, path: &str) -> Result<Value, HttpError>
         (shown["isStateEnabled"], shown["state"]) = ((!state.is_null()).into(), state);
     }
     if path == "summary" {
+        shown["warnings"] = calls.warnings().await;
         shown["queueSize"] = shown["queue"]["size"].clone();
         (shown["isDatabaseEnabled"], shown["connections"], shown["rpcs"]) =
             (true.into(), json!([]), json!([]));

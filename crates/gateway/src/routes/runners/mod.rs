@@ -103,6 +103,15 @@ pub(crate) async fn drain(gateway: &Gateway, request: &RouteRequest) -> Result<R
     Ok(json_of(&json!({ "runner": view_of(gateway, runners, runner) })))
 }
 
+/// Takes what the preload of a runner reports. Callers must not be able to make up a failure, so it needs the token of a runner.
+pub(crate) fn report(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
+    let namespace = request.namespace()?;
+    gateway.backend.authorize_runner(request.token(), &namespace)?;
+    call::known_namespace(gateway, &namespace)?;
+    access::runners(gateway)?.take_report(&namespace, request.json()?);
+    Ok(json_of(&json!({})))
+}
+
 /// Key and pool are there under the names of each version of RivetKit.
 fn view_of(gateway: &Gateway, runners: &Runners, runner: &RunnerInfo) -> RunnerView {
     RunnerView {

@@ -52,7 +52,7 @@ export const svg = (tag, attributes = {}, ...children) => filled(document.create
 export const one = (selector) => /** @type {HTMLElement} */ (document.querySelector(selector));
 
 /**
- * Gives an element new children, and changes only what differs. So focus, selection and scroll position survive a live update.
+ * Gives an element new children, and changes only what differs. So focus, selection, scroll position and open details survive a live update.
  * The children must have no listeners.
  * @param {Element} place
  * @param {...Child} children
@@ -73,7 +73,7 @@ function adopt(shown, wanted) {
 		if (!old) shown.append(next);
 		else if (old.nodeName !== next.nodeName) old.replaceWith(next);
 		else if (old instanceof Element && next instanceof Element) {
-			for (const name of old.getAttributeNames()) if (!next.hasAttribute(name)) old.removeAttribute(name);
+			for (const name of old.getAttributeNames()) if (!next.hasAttribute(name) && name !== "open") old.removeAttribute(name);
 			for (const { name, value } of next.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
 			adopt(old, next);
 		} else if (old.nodeValue !== next.nodeValue) old.nodeValue = next.nodeValue;

@@ -69,10 +69,9 @@ function rows(turns) {
 
 /**
  * @param {import("./types.js").Inspected} actor
- * @param {boolean} isRust Only then are the turns read again and again.
  * @returns {import("./types.js").Part & { read: () => Promise<boolean> }}
  */
-export function turnsPart({ path }, isRust) {
+export function turnsPart({ path }) {
 	const [hint, place] = [el("span"), el("div")];
 	/** @type {Map<string, Turn>} */
 	let known = new Map();
@@ -86,9 +85,8 @@ export function turnsPart({ path }, isRust) {
 		known = new Map([...known].sort(([, a], [, b]) => a.began - b.began).slice(-KEPT));
 		const turns = [...known.values()];
 		const legend = el("ul", { class: "legend", "aria-label": "Phases of a turn" }, PHASES.map(([phase, word]) => el("li", { class: `key ${phase}` }, word)));
-		const why = isRust ? "An owner remembers the latest turns of its shard. New ones appear here." : "The runner of this actor reports none.";
 		patch(hint, turns.length > 0 && counted(turns.length, "turn"));
-		patch(place, turns.length ? [strip(turns), rows(turns.slice(-ROWS).reverse()), legend] : empty("No recent turns", why));
+		patch(place, turns.length ? [strip(turns), rows(turns.slice(-ROWS).reverse()), legend] : empty("No recent turns", "An owner remembers the latest turns of its shard. New ones appear here."));
 		return newest() !== before;
 	}
 

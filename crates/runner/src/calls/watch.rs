@@ -1,0 +1,135 @@
+//! One call of a hosted actor at the node of its caller: its entry in the log, and its span.
+
+use clinch_actor::trace::{HostedSpan, Source};
+use clinch_actor::trouble::Kind;
+use clinch_types::{ActorError, ActorId, TraceContext, code};
+use tokio::time::Instant;
+
+use super::log::Call;
+use super::{FailedCall, NAME_MAX, cut};
+use crate::callers::HostedActor;
+use crate::protocol::Headers;
+use crate::runners::Runners;
+
+const TRACEPARENT: &str = "traceparent";
+/// An action does not get the headers of its request, so the preload finds its trace by this one.
+const RAY_ID: &str = "x-rivet-ray-id";
+/// RivetKit's error for an action that takes too long.
+const TIMED_OUT: &str = "actor.action_timed_out";
+/// The error of a call that was dropped before its answer.
+const CALLER_LEFT: &str = "guard.caller_left";
+
+/// The trace context among the headers of a request.
+pub(crate) fn trace_in(headers: &Headers) -> Option<TraceContext> {
+    let (_, text) = headers.iter().find(|(name, _)| name == TRACEPARENT)?;
+    TraceContext::parse(text)
+}
+
+/// The kind of a call's failure with this group and code.
+pub(super) fn kind_of(error: &str) -> Kind {
+    if error == TIMED_OUT {
+        Kind::Timeout
+    } else {
+        Kind::Call
+    }
+}
+
+/// A running call. It ends when it is dropped.
+pub struct Watch<'a> {
+    runners: &'a Runners,
+    number: u64,
+    span: HostedSpan,
+    has_ended: bool,
+}
+
+impl Runners {
+    /// Notes that a call of this action or hook begins.
+    pub fn watch(&self, actor: &HostedActor, what: &str, source: Option<Source>) -> Watch<'_> {
+        let (subject, what) = (actor.subject(), cut(what, NAME_MAX));
+        let id = subject.id.or_else(|| self.last_id_of(actor)).unwrap_or_default();
+        let span = HostedSpan::begin(id, &subject.name, &subject.key, &what, source);
+        let began = Instant::now();
+        let number = self.calls.log.lock().begin(Call { subject, what, began });
+        self.calls.has_work.notify_one();
+        Watch {
+            runners: self,
+            number,
+            span,
+            has_ended: false,
+        }
+    }
+}
+
+impl Watch<'_> {
+    /// The caller's span, if these headers name one.
+    pub fn source_in(headers: &Headers) -> Option<Source> {
+        trace_in(headers).map(Source::Parent)
+    }
+
+    /// Makes the span of this call the parent of what the runner does for a request with these headers.
+    pub fn pass_trace(&self, headers: &mut Headers) {
+        let Some(context) = self.span.context() else {
+            return;
+        };
+        headers.retain(|(name, _)| name != TRACEPARENT);
+        headers.push((TRACEPARENT.to_owned(), context.to_string()));
+        if !headers.iter().any(|(name, _)| name == RAY_ID) {
+            headers.push((RAY_ID.to_owned(), format!("clinch-{:016x}", context.span_id())));
+        }
+    }
+
+    /// The call has its answer, from this actor if that is known.
+    pub fn end(mut self, actor: Option<ActorId>, error: Option<&ActorError>) {
+        let (calls, now) = (&self.runners.calls, Instant::now());
+        self.has_ended = true;
+        let shown = error.map(|error| {
+            self.span.fail(&error.group, &error.code);
+            cut(&format!("{}.{}", error.group, error.code), NAME_MAX)
+        });
+        let is_exception =
+            error.is_some_and(|error| error.code == code::INTERNAL_ERROR && error.group != "user");
+        let hidden = shown.clone().filter(|shown| is_exception || shown == TIMED_OUT);
+        let mut log = calls.log.lock();
+        let Some(call) = log.end(self.number, shown, now) else {
+            return;
+        };
+        call.subject.id = call.subject.id.or(actor);
+        let Some(error) = hidden else { return };
+        let cause = match is_exception {
+            true => "it has thrown an exception, which is in the log of its runner".to_owned(),
+            false => format!(
+                "it has not ended within {} ms, and its runner does not report why: its event loop may be blocked",
+                now.duration_since(call.began).as_millis()
+            ),
+        };
+        let (subject, what) = (call.subject.clone(), call.what.clone());
+        drop(log);
+        let failed = FailedCall {
+            what,
+            error,
+            cause,
+            ..FailedCall::default()
+        };
+        let may_be_reported = self.runners.directory.any(|runner| {
+            runner.is_durable && *runner.namespace == *subject.namespace && runner.runs(&subject.name)
+        });
+        match may_be_reported {
+            true => calls.log.lock().add_unexplained(subject, failed, now),
+            false => calls.fail(subject, kind_of(&failed.error), failed, 1),
+        }
+        calls.has_work.notify_one();
+    }
+}
+
+impl Drop for Watch<'_> {
+    fn drop(&mut self) {
+        if !self.has_ended {
+            let error = Some(CALLER_LEFT.to_owned());
+            self.runners
+                .calls
+                .log
+                .lock()
+                .end(self.number, error, Instant::now());
+        }
+    }
+}

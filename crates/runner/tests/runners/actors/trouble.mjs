@@ -1,0 +1,41 @@
+// Three hops: `front` calls `middle`, which calls `store`. The store fails in the way that its call, or a line in the witness file, asks for.
+import { readFileSync } from "node:fs";
+
+const thrown = () => new Error("the stock cannot be read", { cause: new TypeError("the password is hunter2") });
+const isTold = (c, what) => readFileSync(process.env.WITNESS, "utf8").includes(`${c.key[0]} ${what}\n`);
+
+/** OpenTelemetry as a program sets it up. */
+async function ownTracing() {
+	const [{ NodeTracerProvider }, { UndiciInstrumentation }] = await Promise.all(["sdk-trace-node", "instrumentation-undici"].map((name) => import(`@opentelemetry/${name}`)));
+	new NodeTracerProvider().register();
+	new UndiciInstrumentation({ ignoreRequestHook: ({ path }) => !isTold({ key: [/rvt-key=([^&]*)/.exec(path)?.[1]] }, "is instrumented") }).enable();
+}
+
+export async function buildActors({ actor, UserError, load }) {
+	if (process.env.OWN_TRACING) await ownTracing();
+	const { workflow } = await load("workflow");
+	const hop = (next) => actor({ actions: { take: (c, how) => c.client()[next].getOrCreate(c.key).take(how) } });
+	const store = actor({
+		createConnState: (c) => ({ trace: c.request?.headers.get("traceparent") }),
+		onCreate(c) {
+			if (isTold(c, "is refused")) throw new UserError("no such store");
+		},
+		onWake(c) {
+			if (isTold(c, "breaks") && !isTold(c, "is mended")) throw thrown();
+		},
+		actions: {
+			async take(c, how) {
+				if (how === "throw") throw thrown();
+				if (how === "refuse") throw new UserError("sold out", { code: "sold_out" });
+				while (how === "hang" && !isTold(c, "goes on")) await new Promise((resolve) => setTimeout(resolve, 50));
+				while (how === "block" && !isTold(c, "goes on"));
+				return c.conn.state.trace;
+			},
+			plan: (c) => c.schedule.after(1, "take", "throw").then(() => {}),
+			nap: (c) => c.sleep(),
+		},
+	});
+	const hasty = actor({ options: { actionTimeout: 500 }, actions: { take: (c, how) => c.client().store.getOrCreate(c.key).take(how) } });
+	const job = actor({ run: workflow((ctx) => ctx.step({ name: "charge", maxRetries: 0, run: () => Promise.reject(thrown()) })) });
+	return { front: hop("middle"), middle: hop("store"), store, hasty, job };
+}

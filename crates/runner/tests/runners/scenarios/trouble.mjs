@@ -1,0 +1,149 @@
+// An actor three hops down fails, hangs and cannot start, and an operator finds it. The runner is at node 1, the callers at node 3, and
+// the operator at node 2.
+import { createHash } from "node:crypto";
+import { createClient } from "rivetkit-3.0.0/client";
+import { assert, unique, until } from "../lib/checks.mjs";
+
+const KINDS = ["admin", "publishable", "secret", "runner"];
+const CAUSES = /the stock cannot be read.*caused by: TypeError: the password is hunter2/;
+
+async function start(cluster) {
+	const tokens = KINDS.map((kind) => `{ kind = "${kind}", sha256 = "${createHash("sha256").update(kind).digest("hex")}" }`);
+	await cluster.up({ settings: [`tokens = [${tokens.join(", ")}]`] });
+}
+
+/** The steps of an operator, for the actors of one key. */
+async function operator(t, options) {
+	const [{ cluster }, key] = [t, unique()];
+	await t.runner(1, { actors: "trouble", token: "runner", ...options });
+	const [caller, secret] = [cluster.gateway.with({ token: "publishable" }), cluster.node(2).gateway.with({ token: "secret" })];
+	const clinch = (...args) => cluster.command(...args, "--token", "admin").catch(({ stdout, stderr }) => stdout + stderr);
+	const calls = (name) => secret.must("GET", secret.path(name, key, "inspector/calls"));
+	const log = () => cluster.nodes.map(({ id }) => cluster.log(`cluster/node-${id}/node`)).join("");
+	const lines = (name, kind) => log().split("\n").filter((line) => line.includes(`kind=${kind} type=${name} key=${key} `));
+	async function metric(name, ...labels) {
+		const pages = await Promise.all(cluster.gateways.map((gateway) => gateway.with({ token: "admin" }).must("GET", "/metrics")));
+		const samples = pages.join("\n").split("\n").filter((line) => line.startsWith(`${name}{`) && labels.every((label) => line.includes(label)));
+		return samples.reduce((sum, line) => sum + Number(line.split(" ").at(-1)), 0);
+	}
+	/** Waits for the one line about a failure, and returns it. */
+	async function logged(name, kind) {
+		await until(`the line about ${name}`, () => lines(name, kind).length > 0);
+		assert.equal(lines(name, kind).length, 1, `the lines about ${name}`);
+		return lines(name, kind)[0];
+	}
+	const failures = (name, kind) => metric("clinch_actor_failures_total", `type="${name}"`, `kind="${kind}"`);
+	return { cluster, key, caller, secret, clinch, calls, log, lines, logged, failures };
+}
+
+const fails = (rivetkit) => async (t) => {
+	const { cluster, key, caller, secret, clinch, calls, logged, failures } = await operator(t, { rivetkit });
+	const before = await failures("store", "call");
+	assert.equal((await caller.attempt("front", key, "take", "refuse")).body.code, "sold_out", "an error on purpose");
+	const { outcome, text } = await caller.attempt("front", key, "take", "throw");
+	assert.ok(outcome === "500 rivetkit.internal_error" && !/stock|hunter2/.test(text), text);
+	assert.match(await logged("store", "call"), CAUSES, "the line of the store");
+	assert.ok((await logged("middle", "call")).includes(`\`take\` of default/store/${key}`), "the line of its caller names it");
+	assert.equal(await failures("store", "call"), before + 1, "the metric");
+	await until("the store in the status", async () => (await clinch("status")).includes(`actor default/store/${key}: \`take\` has failed`));
+	assert.match(await clinch("actors", "inspect", "store", key), CAUSES, "the inspection");
+
+	const client = createClient({ endpoint: cluster.gateway.url, token: "publishable" });
+	t.defer(() => void client.dispose());
+	await client.store.getOrCreate([key]).connect().take("throw").catch(() => {});
+	const { ended } = await until("the exception on a WebSocket", () => calls("store").then((all) => all.failures.length === 2 && all));
+	assert.equal(ended.map(({ error }) => error), ["rivetkit.internal_error", "rivetkit.internal_error", "user.sold_out"], "the recent calls");
+
+	await caller.call("store", key, "plan");
+	assert.match(await logged("store", "schedule"), CAUSES, "the line of the schedule");
+	await caller.call("job", key, "servedBy");
+	assert.match(await logged("job", "workflow"), /charge.*the stock cannot be read/, "the line of the workflow");
+
+	const id = await secret.idOf("store", key);
+	const own = atob((await secret.must("GET", `/actors/${id}/kv/keys/Aw==`)).value);
+	const grants = [{ resource: "actor_gateway", target: { id }, operations: ["read"] }];
+	const scoped = (await secret.must("POST", "/auth/tokens", { namespace: "default", grants })).token;
+	const made = { failures: [{ actor: id, name: "store", key: [key], what: "made up", kind: "call", code: "a.b" }] };
+	for (const token of [undefined, "publishable", scoped, own, "secret"]) {
+		const holder = caller.with({ token });
+		for (const part of ["calls", "summary"]) {
+			const { text } = await holder.request("GET", `/gateway/${id}/inspector/${part}`);
+			assert.equal(text.includes("hunter2"), token === "secret", `the ${part} for ${token}`);
+		}
+		assert.match((await holder.request("POST", "/runners/reports", made)).outcome, /^40[13] /, `a report with ${token}`);
+	}
+	made.failures[0].name = "invented";
+	await caller.with({ token: "runner" }).must("POST", "/runners/reports", made);
+	assert.equal(await failures("invented", "call"), 0, "a type that no runner has");
+};
+
+const cannotStart = (rivetkit) => async (t) => {
+	const { cluster, key, caller, clinch, log, lines, failures } = await operator(t, { rivetkit });
+	const status = async (of = key) => JSON.parse(await clinch("actors", "ls", "store", "--json")).actors.find((actor) => actor.key === of).status;
+	await caller.call("store", key, "nap");
+	cluster.tell(key, "breaks");
+	const { text } = await until("a failed start", () => caller.attempt("store", key, "take").then((answer) => answer.outcome !== "ok" && answer));
+	assert.ok(!/stock|hunter2/.test(text), text);
+	await until("the line", () => lines("store", "start").length > 0);
+	assert.match(lines("store", "start")[0], new RegExp(`action=onWake .*${CAUSES.source}`), "the line");
+	assert.ok((await failures("store", "start")) > 0, "the metric");
+	assert.equal(await status(), "crashed", "the status of the actor");
+	for (const command of ["status", "doctor"]) await until(`the store in ${command}`, async () => (await clinch(command)).includes(`cannot wake (store ${key} `));
+	assert.match(await clinch("actors", "inspect", "store", key), CAUSES, "the inspection");
+	cluster.tell(key, "is mended");
+	await caller.call("front", key, "take");
+	await until("the recovery", async () => (await status()) !== "crashed" && !(await clinch("status")).includes(key));
+
+	const refused = unique();
+	cluster.tell(refused, "is refused");
+	assert.match((await caller.attempt("store", refused, "take")).text, /no such store/, "a refusal to create it");
+	assert.ok((await status(refused)) !== "crashed" && !log().includes(`key=${refused} `), "a refusal is no failure");
+};
+
+const hangs = (rivetkit) => async (t) => {
+	const { cluster, key, caller, clinch, calls, logged } = await operator(t, { rivetkit });
+	const traceparent = `00-${"ab".repeat(16)}-${"cd".repeat(8)}-01`;
+	const answer = caller.must("POST", caller.path("front", key, "action/take"), { args: ["hang"] }, { traceparent });
+	for (const [name, next] of [["front", "middle"], ["middle", "store"]]) {
+		const { running } = await until(`the wait of ${name}`, () => calls(name).then((all) => all.running[0]?.waitsFor.length > 0 && all));
+		assert.equal(running.map(({ what, waitsFor }) => [what, waitsFor]), [["take", [`\`take\` of default/${next}/${key}`]]], `the calls of ${name}`);
+	}
+	assert.match(await clinch("actors", "inspect", "middle", key), /`take` has run for \d+ s, and waits for `take` of default\/store\//, "the inspection");
+	assert.equal((await caller.attempt("hasty", key, "take", "hang")).body.code, "action_timed_out", "a timeout");
+	assert.ok((await logged("hasty", "timeout")).includes(`\`take\` of default/store/${key}`), "the line of the timeout names the store");
+	if (t.isThorough) await until("the store in the status", async () => (await clinch("status")).includes(`actor default/store/${key} is stuck`));
+	cluster.tell(key, "goes on");
+	assert.equal((await answer).output, traceparent, "the trace at the third hop");
+	assert.ok(!(await caller.call("front", key, "take")), "a call without a trace has none");
+	await until("the end of the calls", async () => (await calls("middle")).running.length === 0);
+};
+
+const scenarios = {
+	"an exception of 3.0.0 is logged once, and shown only to operators": fails("3.0.0"),
+	"an exception of 2.3.19 is logged once, and shown only to operators": fails("2.3.19"),
+	"an actor of 3.0.0 that cannot start is named until it runs": cannotStart("3.0.0"),
+	"an actor of 2.3.19 that cannot start is named until it runs": cannotStart("2.3.19"),
+	"a hung call of 3.0.0 shows what it waits for, and keeps its trace": hangs("3.0.0"),
+	"a hung call of 2.3.19 shows what it waits for, and keeps its trace": hangs("2.3.19"),
+
+	async "a program's own OpenTelemetry keeps its header, and without one the trace goes on"(t) {
+		const { cluster, key, caller } = await operator(t, { variables: { OWN_TRACING: "1" } });
+		const traceparent = `00-${"ab".repeat(16)}-${"cd".repeat(8)}-01`;
+		const seen = async () => (await caller.must("POST", caller.path("front", key, "action/take"), { args: [] }, { traceparent })).output;
+		assert.equal(await seen(), traceparent, "the trace without an instrumented fetch");
+		cluster.tell(key, "is instrumented");
+		assert.match(await seen(), /^00-(?!abab)\w{32}-\w{16}-01$/, "the program's own trace");
+	},
+
+	async "a plain runner's exceptions are counted, and its blocked actor can be inspected"(t) {
+		const { cluster, key, caller, clinch, logged } = await operator(t, { isPlain: true });
+		await caller.attempt("store", key, "take", "throw");
+		assert.match(await logged("store", "call"), /the log of its runner/, "the line");
+		const answer = caller.call("store", key, "take", "block");
+		await until("the running call", async () => /`take` has run for \d+ s/.test(await clinch("actors", "inspect", "store", key)));
+		cluster.tell(key, "goes on");
+		await answer;
+	},
+};
+
+export default { name: "trouble", start, scenarios };
