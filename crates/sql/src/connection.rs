@@ -41,9 +41,8 @@ impl Connection {
     /// # Errors
     /// When the pages cannot be read.
     pub fn open(access: Access) -> Result<Self, Error> {
-        // Otherwise a freed page that is used again may keep the end of a deleted row.
         let mut settings = format!(
-            "{} PRAGMA secure_delete = ON; PRAGMA max_page_count = {};",
+            "{} PRAGMA max_page_count = {};",
             rules::settings(CHANGED_PAGES),
             access.count_max.max(1)
         );

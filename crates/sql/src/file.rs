@@ -56,6 +56,32 @@ impl Changes {
         self.places.len()
     }
 
+    /// Shows each changed page with its number.
+    ///
+    /// # Errors
+    /// When the temporary file cannot be read.
+    pub fn each(&self, mut show: impl FnMut(u32, &[u8])) -> Result<(), Error> {
+        let mut page = [0; PAGE];
+        for (number, place) in &self.places {
+            self.bytes.read(offset_of(*place), &mut page)?;
+            show(*number, &page);
+        }
+        Ok(())
+    }
+
+    /// Overwrites a changed page with zeros from this byte on.
+    ///
+    /// # Errors
+    /// When the temporary file cannot be written.
+    pub fn erase(&mut self, number: u32, from: usize) -> Result<(), Error> {
+        match self.places.get(&number) {
+            Some(place) => self
+                .bytes
+                .write(offset_of(*place) + from as u64, &[0; PAGE][from..]),
+            None => Ok(()),
+        }
+    }
+
     /// Takes up to `most` changed pages, in order. Each page by which the database has grown counts as changed.
     ///
     /// # Errors

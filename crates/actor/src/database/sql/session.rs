@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::GROUP;
 use super::outside::OfTurn;
 use crate::context::turn::Effect;
-use crate::database::erasing::wipe;
+use crate::database::erasing::{Survey, wipe};
 use crate::database::pages::store_of;
 use crate::database::{PAGE, PageHead, PagesOut, pack};
 use crate::{ActionKind, Error, Origin, Turn};
@@ -129,7 +129,11 @@ pub(super) async fn commit(turn: Arc<Turn>) -> Result<(), Error> {
         idle.keep(connection, generation);
         return Ok(());
     }
-    idle.keep(connection, generation + 1);
+    match erase_ends(&mut changes).map_err(|error| explain(&turn, error))? {
+        // It could write the erased bytes again from its cache.
+        true => drop(connection),
+        false => idle.keep(connection, generation + 1),
+    }
     // Nothing would delete the staged pages of an actor whose creation fails.
     let is_staged = changes.left() > limit!("sql.entry_pages", ENTRY_PAGES) && turn.origin != Origin::Create;
     while is_staged && changes.left() > 0 {
@@ -149,6 +153,16 @@ pub(super) async fn commit(turn: Arc<Turn>) -> Result<(), Error> {
         count: changes.count(),
         schema: head.schema,
     }))
+}
+
+/// Erases what freed pages have kept of deleted rows, now that other rows use them. Returns whether there was anything.
+fn erase_ends(changes: &mut Changes) -> Result<bool, clinch_sql::Error> {
+    let mut survey = Survey::default();
+    changes.each(|number, page| survey.note(number, page))?;
+    let ends = survey.ends();
+    ends.iter()
+        .try_for_each(|(number, end)| changes.erase(*number, *end))?;
+    Ok(!ends.is_empty())
 }
 
 fn take(turn: &Turn, changes: &mut Changes, most: usize) -> Result<Vec<(u32, Bytes)>, Error> {
