@@ -29,7 +29,7 @@ pub(super) enum Repair {
     Sql(Vec<u8>),
     /// Only for a paused actor, as is the next one.
     ClearQueues,
-    /// A built-in action that runs no code of the application.
+    /// A built-in action that runs no action, hook or step of the application.
     Action(String, Bytes),
 }
 

@@ -56,7 +56,9 @@ impl Plan {
             Ok(answer) => return Ok((read(&answer["plan"])?, true)),
             // The answers of a gateway, and of an owner, of an earlier release.
             Err(error)
-                if error.code == "method_not_allowed" || error.is(group::ACTOR, code::INVALID_REQUEST) => {}
+                if error.code == "method_not_allowed"
+                    || error.is(group::ACTOR, code::INVALID_REQUEST)
+                    || error.is(group::ACTOR, code::PAUSED) => {}
             Err(error) => return Err(error.into()),
         }
         let entries = failed.into_iter().flat_map(|run| &run.entries);

@@ -75,7 +75,7 @@ export function workflowsPart({ path, refresh }) {
 		const made = el("button", { type: "button", class: question && "danger" }, label);
 		/** @returns {Promise<[string, string?]>} */
 		const retry = () => send(name, "plan").then(({ plan }) => retryOf(name, plan), (error) => {
-			if (!messageOf(error).includes(" actor.invalid_request: ")) throw error;
+			if (!/^\d+ actor\.(invalid_request|paused):/.test(messageOf(error))) throw error;
 			return ["retry", `The node of this actor runs an earlier release. If ${name} has failed, all its steps run again, with new automatic keys. Retry it?`];
 		});
 		made.addEventListener("click", () => during(made, said, async () => {
