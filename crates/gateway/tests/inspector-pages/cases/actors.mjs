@@ -38,19 +38,22 @@ export default {
 		};
 		await reaches("running", "approval");
 		const page = await open(browser, `#/actor/${id}`);
-		const press = async (label, confirmed) => {
+		const press = async (label, question) => {
 			await page.part("Workflows").getByRole("button", { name: label }).click();
-			await page.page.getByRole("dialog").getByRole("button", { name: confirmed }).click();
+			await page.page.getByRole("dialog").filter({ hasText: question }).getByRole("button", { name: label }).click();
 		};
 		await page.row("approval").filter({ hasText: "waiting" }).filter({ hasText: "until after the year 275000" }).waitFor();
 		await page.part("Schedules").getByText("Continue workflow fulfil").waitFor();
 		await page.page.getByText("No queued messages").waitFor();
-		await press("Cancel the run", "Cancel the run");
+		await press("Cancel the run", "undo its steps?");
 		await reaches("cancelled", "release");
 		await page.page.getByRole("button", { name: "Refresh" }).click();
 		await page.row("release").filter({ hasText: "done" }).waitFor();
 		await page.isSound("workflow");
-		await press("Retry", "Retry");
+		await press("Retry", "These steps run again: reserve, charge.");
+		await reaches("running", "approval");
+		await ask("POST", `gateway/${id}/inspector/workflow/discard`, { name: "fulfil" });
+		await press("Retry", "Continue fulfil where it has stopped?");
 		await reaches("running", "approval");
 		await page.close();
 	},
