@@ -133,7 +133,7 @@ impl Till {
             Payment::Round => c.queue("sales").push(&sale)?,
             _ => c
                 .me()
-                .due(sale, has_time(sale).then(|| c.now().0))
+                .due(sale)
                 .after(Duration::from_millis(sale as u64 * 397 % 2000))
                 .map(drop)?,
         }
@@ -151,16 +151,21 @@ impl Till {
     }
 
     #[action(internal)]
-    fn due(&mut self, c: &Ctx<Self>, sale: i64, _sold_ms: Option<u64>) -> Result<()> {
+    fn due(&mut self, c: &Ctx<Self>, sale: i64) -> Result<()> {
+        let time = has_time(sale).then(|| c.now().0);
         match Payment::of(sale) {
-            Payment::Run => c.me().check_out(sale).id(sale.to_string()).start(),
-            Payment::Send => c.get::<Self>((sale + 1) % TILLS).collect(sale).send(),
-            _ => c.me().collect(sale).after(Duration::from_millis(100)).map(drop),
+            Payment::Run => c.me().check_out(sale, time).id(sale.to_string()).start(),
+            Payment::Send => c.get::<Self>((sale + 1) % TILLS).collect(sale, time).send(),
+            _ => c
+                .me()
+                .collect(sale, time)
+                .after(Duration::from_millis(100))
+                .map(drop),
         }
     }
 
     #[action(internal)]
-    async fn collect(&mut self, c: &Ctx<Self>, sale: i64) -> Result<()> {
+    async fn collect(&mut self, c: &Ctx<Self>, sale: i64, _time: Option<u64>) -> Result<()> {
         let key = if planted!("payment-named-by-row") && Payment::of(sale) == Payment::Schedule {
             let row: i64 = c
                 .sql()
@@ -190,7 +195,7 @@ impl Till {
     }
 
     #[workflow]
-    async fn check_out(w: Flow<Self>, sale: i64) -> Result<()> {
+    async fn check_out(w: Flow<Self>, sale: i64, _time: Option<u64>) -> Result<()> {
         charge_and_book(&w, sale).await
     }
 
