@@ -23,7 +23,7 @@ const REPORT_HOLDS: Duration = Duration::from_secs(4);
 /// How long a failed call waits for the report of its runner, and how many may wait.
 const REPORT_WAIT: Duration = Duration::from_secs(3);
 const UNEXPLAINED_MAX: usize = 1024;
-/// How long a reported failure explains the failed calls of its type.
+/// How long a reported failure explains the failed calls with its type and code.
 const EXPLAINS_FOR: Duration = Duration::from_secs(10);
 /// Stuck calls that a node names.
 const STUCK_MAX: usize = 512;
@@ -65,7 +65,7 @@ pub(super) struct Log {
     failures: VecDeque<(Subject, FailedCall, Instant)>,
     /// The last report of each runner.
     reported: BTreeMap<u128, (Instant, Vec<Handler>)>,
-    /// When a runner has last reported a failure, by the hash of the type.
+    /// When a runner has last reported a failure, by the hash of its type and code.
     failing: BTreeMap<u128, Instant>,
     /// Failed calls whose runner should report their cause.
     unexplained: VecDeque<(Subject, FailedCall, Instant)>,
@@ -126,8 +126,10 @@ impl Log {
         }
     }
 
-    pub(super) fn note_explained(&mut self, subject: &Subject, now: Instant) {
-        self.failing.insert(subject.hash_of_type(), now);
+    pub(super) fn note_explained(&mut self, subject: &Subject, error: &str, now: Instant) {
+        if self.failing.len() < UNEXPLAINED_MAX {
+            self.failing.insert(subject.hash_of_failure(error), now);
+        }
     }
 
     pub(super) fn set_reported(&mut self, runner: u128, handlers: Vec<Handler>, now: Instant) {
@@ -178,7 +180,7 @@ impl Log {
         }
     }
 
-    /// What runners have lately reported here: the hashes of the types that fail, and of the actors that have long calls.
+    /// What runners have lately reported here: the hashes of the failures, and of the actors that have long calls.
     pub(super) fn heard(&self, now: Instant) -> BTreeSet<u128> {
         let running = self.handlers(now).map(|one| one.call.subject.hash_of_actor());
         running.chain(self.failing.keys().copied()).collect()
@@ -236,7 +238,7 @@ impl Log {
             .unexplained
             .drain(..due)
             .map(|(subject, failed, _)| (subject, failed));
-        due.filter(|(subject, _)| !heard.contains(&subject.hash_of_type()))
+        due.filter(|(subject, failed)| !heard.contains(&subject.hash_of_failure(&failed.error)))
             .collect()
     }
 }
@@ -301,8 +303,9 @@ mod tests {
             ..subject("a")
         };
         log.add_unexplained(subject("a"), FailedCall::default(), now);
-        log.add_unexplained(other, FailedCall::default(), now);
-        log.note_explained(&subject("a"), now);
+        log.add_unexplained(other.clone(), FailedCall::default(), now);
+        log.note_explained(&subject("a"), "", now);
+        log.note_explained(&other, "actor.action_timed_out", now);
         assert!(log.take_unexplained(&BTreeSet::new(), now).is_empty());
         let left = log.take_unexplained(&log.heard(now), now + REPORT_WAIT);
         assert_eq!(Vec::from_iter(left.iter().map(|(of, _)| &*of.name)), ["order"]);

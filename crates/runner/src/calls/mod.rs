@@ -85,15 +85,20 @@ impl Subject {
         }
     }
 
-    fn hash_of_type(&self) -> u128 {
-        hash_128(&[self.namespace.as_bytes(), self.name.as_bytes()])
+    /// The same for all failures of its type with one code. RivetKit may tell a caller another group than the preload.
+    fn hash_of_failure(&self, error: &str) -> u128 {
+        let code = error.split_once('.').map_or(error, |(_, code)| code);
+        hash_128(&[
+            self.namespace.as_bytes(),
+            self.name.as_bytes(),
+            code.as_bytes(),
+            b"",
+        ])
     }
 
     fn hash_of_actor(&self) -> u128 {
-        hash_128(&[
-            &self.hash_of_type().to_be_bytes(),
-            self.key.to_string().as_bytes(),
-        ])
+        let key = self.key.to_string();
+        hash_128(&[self.namespace.as_bytes(), self.name.as_bytes(), key.as_bytes()])
     }
 }
 

@@ -129,7 +129,7 @@ impl Runners {
         for entry in report.failures.into_iter().take(ENTRIES_MAX) {
             let times = entry.count.clamp(1, TIMES_MAX);
             if let Some((subject, (kind, failed))) = subject_of(&entry).zip(entry.failure()) {
-                calls.log.lock().note_explained(&subject, now);
+                calls.log.lock().note_explained(&subject, &failed.error, now);
                 calls.fail(subject, kind, failed, times);
             }
         }

@@ -1,12 +1,14 @@
 //! One call of a hosted actor at the node of its caller: its entry in the log, and its span.
 
+use std::time::Duration;
+
 use clinch_actor::trace::{HostedSpan, Source};
 use clinch_actor::trouble::Kind;
-use clinch_types::{ActorError, ActorId, TraceContext, code};
+use clinch_types::{ActorError, ActorId, TraceContext, code, group};
 use tokio::time::Instant;
 
 use super::log::Call;
-use super::{FailedCall, NAME_MAX, cut};
+use super::{FailedCall, NAME_MAX, ON_QUEUE_SEND, cut};
 use crate::callers::HostedActor;
 use crate::protocol::Headers;
 use crate::runners::Runners;
@@ -14,8 +16,8 @@ use crate::runners::Runners;
 const TRACEPARENT: &str = "traceparent";
 /// An action does not get the headers of its request, so the preload finds its trace by this one.
 const RAY_ID: &str = "x-rivet-ray-id";
-/// RivetKit's error for an action that takes too long.
-const TIMED_OUT: &str = "actor.action_timed_out";
+/// RivetKit's error for a hook that takes too long.
+const HOOK_TIMED_OUT: &str = "callback_timed_out";
 /// The error of a call that was dropped before its answer.
 const CALLER_LEFT: &str = "guard.caller_left";
 
@@ -27,11 +29,26 @@ pub(crate) fn trace_in(headers: &Headers) -> Option<TraceContext> {
 
 /// The kind of a call's failure with this group and code.
 pub(super) fn kind_of(error: &str) -> Kind {
-    if error == TIMED_OUT {
-        Kind::Timeout
-    } else {
-        Kind::Call
+    match error.strip_prefix("actor.") {
+        Some(code::ACTION_TIMED_OUT | HOOK_TIMED_OUT) => Kind::Timeout,
+        _ => Kind::Call,
     }
+}
+
+/// What the node itself can say of a failure of the code. `None` if the error is an answer, or not the fault of the code.
+fn cause_of(error: &ActorError, what: &str, took: Duration) -> Option<String> {
+    let ms = took.as_millis();
+    Some(match (&*error.group, &*error.code, what) {
+        // A sender may wait for longer than its timeout.
+        ("user", ..) | (_, code::ACTION_TIMED_OUT, ON_QUEUE_SEND) => return None,
+        (_, code::INTERNAL_ERROR, _) => {
+            "it has thrown an exception, which is in the log of its runner".to_owned()
+        }
+        (group::ACTOR, code::ACTION_TIMED_OUT, _) => format!("it has not ended within {ms} ms"),
+        (group::ACTOR, HOOK_TIMED_OUT, _) => format!("a hook of its connection has not ended within {ms} ms"),
+        (group::MESSAGE, code::OUTGOING_TOO_LONG, _) => "its answer is too long".to_owned(),
+        _ => return None,
+    })
 }
 
 /// A running call. It ends when it is dropped.
@@ -86,21 +103,14 @@ impl Watch<'_> {
             self.span.fail(&error.group, &error.code);
             cut(&format!("{}.{}", error.group, error.code), NAME_MAX)
         });
-        let is_exception =
-            error.is_some_and(|error| error.code == code::INTERNAL_ERROR && error.group != "user");
-        let hidden = shown.clone().filter(|shown| is_exception || shown == TIMED_OUT);
         let mut log = calls.log.lock();
-        let Some(call) = log.end(self.number, shown, now) else {
+        let Some(call) = log.end(self.number, shown.clone(), now) else {
             return;
         };
         call.subject.id = call.subject.id.or(actor);
-        let Some(error) = hidden else { return };
-        let cause = match is_exception {
-            true => "it has thrown an exception, which is in the log of its runner".to_owned(),
-            false => format!(
-                "it has not ended within {} ms, and its runner does not report why: its event loop may be blocked",
-                now.duration_since(call.began).as_millis()
-            ),
+        let cause = error.and_then(|error| cause_of(error, &call.what, now - call.began));
+        let Some((error, cause)) = shown.zip(cause) else {
+            return;
         };
         let (subject, what) = (call.subject.clone(), call.what.clone());
         drop(log);
