@@ -195,6 +195,11 @@ impl ShardThread {
         InTurn(self)
     }
 
+    /// The turn that the shard's thread runs now.
+    pub fn running(&self) -> Option<Arc<Turn>> {
+        self.seen.lock().turn.clone()
+    }
+
     /// The right to offload a turn of this shard, if a permit is free.
     pub(crate) fn offload(&self) -> Option<Offload> {
         let permits = self

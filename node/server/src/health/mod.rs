@@ -9,6 +9,7 @@ mod peers;
 mod problem;
 mod replicas;
 mod room;
+mod shards;
 mod usage;
 
 use std::collections::BTreeSet;
@@ -35,6 +36,8 @@ use self::peers::{Answer, Peers, Report};
 pub(crate) use self::problem::{Problem, ProblemKind};
 use self::replicas::Lasting;
 pub(crate) use self::room::ShardRoom;
+pub(crate) use self::shards::Progress;
+use self::shards::ShardTasks;
 use self::usage::Usage;
 
 /// Interval between two rounds of questions, and their timeout.
@@ -45,7 +48,7 @@ const ASKS_WITHIN: Duration = Duration::from_millis(1800);
 const FIRST_ROUNDS: Duration = Duration::from_millis(50);
 /// How long the status of the cluster waits for nodes of other regions.
 const FAR_MAX: Duration = Duration::from_millis(500);
-/// A disk that takes longer for a write counts as stalled.
+/// A disk or a reader of the log that takes longer for a write counts as stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 /// A disk that has stalled for this time may also have blocked the hand-overs, because the task of a shard waits for a read.
 const WITHDRAWS_AFTER: Duration = Duration::from_secs(7);
@@ -59,6 +62,7 @@ pub(crate) struct Health {
     pub(crate) disk: Arc<DiskCondition>,
     pub(crate) usage: Usage,
     pub(crate) freshness: Freshness,
+    pub(crate) tasks: ShardTasks,
     /// The latest start of this node that another one has reported.
     pub(crate) reported_start: watch::Sender<Option<Start>>,
     peers: Mutex<Peers>,
@@ -80,6 +84,7 @@ impl Health {
             disk,
             usage,
             freshness: Freshness::default(),
+            tasks: ShardTasks::default(),
             reported_start: watch::Sender::default(),
             peers,
             asked_by: Heard::default(),
@@ -167,6 +172,24 @@ impl Health {
             .iter()
             .find(|problem| problem.steps_aside && problem.kind != ProblemKind::DiskFull);
         worst.map_or(Ok(()), |problem| Err(problem.to_string()))
+    }
+
+    /// Fails if the task of a shard is stuck on this node. The error names no actor, because probes need no token.
+    pub(crate) fn check_tasks(&self) -> Result<(), String> {
+        self.stuck_shard(self.me)
+            .map_or(Ok(()), |problem| Err(problem.found))
+    }
+
+    /// Whether a node with a lower id has a stuck shard. Code that blocks all nodes must not take all gateways from the other shards.
+    pub(crate) fn is_earlier_node_stuck(&self) -> bool {
+        let near = self.peers.lock().near.clone();
+        near.into_iter()
+            .any(|node| node < self.me && self.stuck_shard(node).is_some())
+    }
+
+    fn stuck_shard(&self, node: NodeId) -> Option<Problem> {
+        let mut problems = self.problems(node).into_iter();
+        problems.find(|problem| problem.kind == ProblemKind::ShardStuck)
     }
 
     pub(crate) fn is_disk_stalled(&self) -> bool {
@@ -351,6 +374,17 @@ impl Health {
         self.has_withdrawn.store(withdraws, Ordering::Relaxed);
         if self.is_disk_stalled() {
             found.push(Problem::disk_stalled(me, self.disk.stalled()));
+        }
+        // A stalled disk is the better explanation.
+        found.extend(
+            self.tasks
+                .problems(me)
+                .into_iter()
+                .filter(|_| !self.is_disk_stalled()),
+        );
+        let log_stalled = crate::telemetry::log::stalled();
+        if log_stalled >= STALLED_AFTER {
+            found.push(Problem::log_stalled(me, log_stalled));
         }
         if self.is_full() {
             found.push(Problem::disk_full(

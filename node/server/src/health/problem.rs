@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use clinch_types::NodeId;
+use clinch_types::{NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
 /// What is wrong with a machine.
@@ -16,6 +16,8 @@ pub(crate) enum ProblemKind {
     ClockSkew,
     BrokenLink,
     ReplicaBehind,
+    ShardStuck,
+    LogStalled,
     /// A kind of a later release.
     #[default]
     #[serde(other)]
@@ -24,12 +26,14 @@ pub(crate) enum ProblemKind {
 
 impl ProblemKind {
     /// The kinds, with their labels in the metrics.
-    pub(crate) const ALL: [(Self, &str); 5] = [
+    pub(crate) const ALL: [(Self, &str); 7] = [
         (Self::DiskStalled, "disk_stalled"),
         (Self::DiskFull, "disk_full"),
         (Self::ClockSkew, "clock_skew"),
         (Self::BrokenLink, "broken_link"),
         (Self::ReplicaBehind, "replica_behind"),
+        (Self::ShardStuck, "shard_stuck"),
+        (Self::LogStalled, "log_stalled"),
     ];
 }
 
@@ -129,6 +133,33 @@ impl Problem {
                  backup, or give them up with `clinch shards recover-quorum --lose-shards`"
             ),
             ..Self::replica_behind(node, group, further)
+        }
+    }
+
+    /// `turn` is the one that blocks the task of the shard, if any does.
+    pub(super) fn shard_stuck(node: NodeId, shard: ShardId, time: Duration, turn: Option<String>) -> Self {
+        let found = format!(
+            "shard {shard} has been stuck on node {node} for {} s",
+            time.as_secs()
+        );
+        let advice = match turn {
+            Some(turn) => format!(
+                "{turn} blocks its thread. Restart the node, and make that code await instead, or use `spawn_blocking`"
+            ),
+            None => "restart the node, so that another one takes the shard".to_owned(),
+        };
+        Self {
+            steps_aside: false,
+            ..Self::new(ProblemKind::ShardStuck, found, &advice)
+        }
+    }
+
+    pub(super) fn log_stalled(node: NodeId, time: Duration) -> Self {
+        let found = format!("nothing has read the log of node {node} for {} s", time.as_secs());
+        let advice = "check what reads its stderr, such as journald. The node goes on serving, and drops the lines that it cannot keep";
+        Self {
+            steps_aside: false,
+            ..Self::new(ProblemKind::LogStalled, found, advice)
         }
     }
 

@@ -1,6 +1,5 @@
 //! Exits the process if a node that cannot go on does not stop in time. Its threads may wait for a disk that never answers.
 
-use std::io::Write as _;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
@@ -33,7 +32,7 @@ impl ExitDeadline {
         let (_running, dropped) = channel();
         let wait = move || {
             if dropped.recv_timeout(STOP_MAX) == Err(RecvTimeoutError::Timeout) {
-                let _may_be_on_the_same_disk = writeln!(std::io::stderr(), "clinch: {reason}");
+                crate::telemetry::log::write_line(&format!("clinch: {reason}"));
                 std::process::exit(1);
             }
         };

@@ -13,7 +13,7 @@ use tracing_subscriber::{EnvFilter, Registry, reload};
 /// itself logs the consequences.
 pub const DEFAULT: &str = "info,openraft=error";
 /// The target of audit lines.
-const AUDIT: &str = "clinch::audit";
+pub(super) const AUDIT: &str = "clinch::audit";
 /// Log targets whose name is a single word.
 const PARTS: [&str; 8] = [
     "clinch", "openraft", "quinn", "rustls", "hyper", "sled", "tokio", "axum",

@@ -2,6 +2,7 @@
 
 pub(crate) mod hosts;
 pub(crate) mod machines;
+pub(crate) mod misbehaving;
 #[cfg(feature = "s3")]
 pub(crate) mod mock_s3;
 pub(crate) mod nodes;

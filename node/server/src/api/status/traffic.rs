@@ -32,6 +32,11 @@ impl Traffic {
         {
             return Err("this node is drained: `clinch drain --undo` ends that".into());
         }
+        if let Err(stuck) = node.health.check_tasks()
+            && !node.health.is_earlier_node_stuck()
+        {
+            return Err(stuck);
+        }
         if !self.has_begun() || node.ownerless(&state).len() == state.shards.len() {
             node.check_ready()?;
         }

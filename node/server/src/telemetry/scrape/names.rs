@@ -86,6 +86,10 @@ const TWINS: &[Twin] = &[
 pub(crate) type Computed = (&'static str, &'static str);
 
 pub(crate) const READY: Computed = ("clinch_ready", "1 if /ready answers 200, otherwise 0.");
+pub(crate) const LOG_LINES_DROPPED: Computed = (
+    "clinch_log_lines_dropped_total",
+    "Lines of the log that were dropped, because its reader was too slow.",
+);
 pub(crate) const NODE_PROBLEM: Computed = (
     "clinch_node_problem",
     "1 while this node has a problem of this kind, otherwise 0.",
