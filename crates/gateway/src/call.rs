@@ -7,7 +7,8 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use clinch_types::{
-    CallError, CallReply, CallResponse, ClientContext, CreateSpec, RegionId, Target, code, group, limits,
+    CallError, CallReply, CallResponse, ClientContext, CreateSpec, RegionId, Target, TraceContext, code,
+    group, limits,
 };
 use futures_util::FutureExt;
 use http::header::{AUTHORIZATION, HeaderMap, HeaderName, USER_AGENT};
@@ -295,26 +296,9 @@ pub(crate) fn latin_1(bytes: &[u8]) -> String {
 
 /// The W3C trace context: `00-TRACE-PARENT-FLAGS`. All zero without a valid one.
 pub(crate) fn trace(headers: &HeaderMap) -> [u8; 25] {
-    let read = || {
-        let text = headers.get(TRACEPARENT)?.to_str().ok()?;
-        let mut parts = text.split('-');
-        parts.next().filter(|version| version.len() == 2)?;
-        let (trace, span, flags) = (parts.next()?, parts.next()?, parts.next()?);
-        if (trace.len(), span.len(), flags.len()) != (32, 16, 2) {
-            return None;
-        }
-        let hex = |text: &str| {
-            // The standard allows lower case only.
-            let is_lower = text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-            u128::from_str_radix(text, 16).ok().filter(|_| is_lower)
-        };
-        let mut out = [0; 25];
-        out[..16].copy_from_slice(&hex(trace)?.to_be_bytes());
-        out[16..24].copy_from_slice(&hex(span)?.to_be_bytes()[8..]);
-        out[24] = hex(flags)?.to_be_bytes()[15];
-        Some(out)
-    };
-    read().unwrap_or([0; 25])
+    let text = headers.get(TRACEPARENT).and_then(|value| value.to_str().ok());
+    text.and_then(TraceContext::parse)
+        .map_or([0; 25], TraceContext::to_bytes)
 }
 
 /// The token of a request to an actor, when the address has none: `x-rivet-token`, else `Authorization`.

@@ -171,11 +171,15 @@ fn run(arguments: &ArgMatches, app: App, extension: Extension) -> Outcome {
         .transpose()
         .usage()?;
     command.iter().for_each(keep_file_owner);
-    let spans = observe::begin(match &command {
+    let filter = match &command {
         Some(Command::Start(_)) => log_filter::DEFAULT,
         Some(Command::Dev(args)) if args.verbose => log_filter::DEFAULT,
         _ => "warn,openraft=error",
-    })?;
+    };
+    let spans = observe::begin(
+        filter,
+        matches!(command, Some(Command::Start(_) | Command::Dev(_))),
+    )?;
     clinch_server::internal::file::warn_of_unread();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     // The future runs on the main thread, because child processes end together with the thread that started them.

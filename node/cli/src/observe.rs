@@ -22,8 +22,8 @@ pub(super) struct Spans {
     export: Option<clinch_server::otlp::Export>,
 }
 
-/// Starts logging to stderr.
-pub(super) fn begin(default: &str) -> Outcome<Spans> {
+/// Starts logging to stderr. Only a command that `is_node` warns if it cannot export spans: the variables may be meant for another program.
+pub(super) fn begin(default: &str, is_node: bool) -> Outcome<Spans> {
     let typed = std::env::var_os(LOG_VARIABLE).unwrap_or_default();
     let (filter, doubt) = filter(&typed.to_string_lossy(), default).usage()?;
     let log = log::layer(filter);
@@ -31,11 +31,31 @@ pub(super) fn begin(default: &str) -> Outcome<Spans> {
         say(&doubt);
     }
     let all = tracing_subscriber::registry().with(log);
+    let warn = |why: &str| {
+        if is_node {
+            say(&format!("warning: this node exports no traces: {why}"));
+        }
+    };
     #[cfg(feature = "otlp")]
-    if let Some((layer, export)) = clinch_server::otlp::layer().usage()? {
-        all.with(layer).init();
-        let export = Some(export);
-        return Ok(Spans { export });
+    match clinch_server::otlp::layer() {
+        Ok(Some((layer, export))) => {
+            all.with(layer).init();
+            let export = Some(export);
+            return Ok(Spans { export });
+        }
+        Ok(None) => {}
+        Err(error) => warn(&format!("{error:#}")),
+    }
+    #[cfg(not(feature = "otlp"))]
+    for name in [
+        "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT",
+        "OTEL_EXPORTER_OTLP_ENDPOINT",
+    ] {
+        if std::env::var_os(name).is_some_and(|value| !value.is_empty()) {
+            warn(&format!(
+                "{name} is set, but this program was built without the feature `otlp`"
+            ));
+        }
     }
     all.init();
     Ok(Spans {

@@ -16,6 +16,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use crate::cli_support::misbehaving::Misbehaving;
 use crate::cli_support::{PATIENCE, Running, clinch, free_base, run_command, text, wait_until};
 
 /// Starts a node that sends its spans to the collector on this port.
@@ -178,4 +179,121 @@ async fn a_collector_that_is_down_is_logged_once_and_slows_no_call() {
         "{}",
         node.stderr()
     );
+}
+
+/// The spans that a collector has received so far.
+struct Received {
+    requests: mpsc::UnboundedReceiver<ExportTraceServiceRequest>,
+    spans: Vec<Span>,
+}
+
+impl Received {
+    async fn find(&mut self, name: &str, fits: impl Fn(&Span) -> bool) -> Span {
+        loop {
+            if let Some(found) = self.spans.iter().find(|span| span.name == name && fits(span)) {
+                return found.clone();
+            }
+            let request = timeout(PATIENCE, self.requests.recv()).await;
+            let request = request.unwrap_or_else(|_| panic!("no such {name} in {:#?}", self.spans));
+            let scopes = request
+                .unwrap()
+                .resource_spans
+                .into_iter()
+                .flat_map(|of| of.scope_spans);
+            self.spans.extend(scopes.flat_map(|scope| scope.spans));
+        }
+    }
+
+    async fn of_actor(&mut self, name: &str, key: &str) -> Span {
+        self.find(name, |span| attribute(span, "actor.key").as_deref() == Some(key))
+            .await
+    }
+
+    async fn child(&mut self, name: &str, parent: &Span) -> Span {
+        self.find(name, |span| ids(parent) == (&span.trace_id, &span.parent_span_id))
+            .await
+    }
+
+    async fn linked(&mut self, name: &str, to: &Span) -> Span {
+        let is_linked = |span: &Span| {
+            span.links
+                .iter()
+                .any(|link| ids(to) == (&link.trace_id, &link.span_id))
+        };
+        self.find(name, is_linked).await
+    }
+}
+
+fn ids(span: &Span) -> (&[u8], &[u8]) {
+    (&span.trace_id, &span.span_id)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn trace_follows_calls_with_their_waits_and_links_sends_and_steps() {
+    let dir = tempfile::tempdir().unwrap();
+    let (port, requests) = collector().await;
+    let endpoint = format!("http://127.0.0.1:{port}");
+    let variables = [("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint.as_str())];
+    let node = Misbehaving::start(dir.path(), dir.path().join("log"), &variables);
+    let unsampled = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00";
+    for (request, status) in [
+        (
+            Misbehaving::call("x", "forward", json!([["y"]])).header("traceparent", unsampled),
+            200,
+        ),
+        (Misbehaving::call("a", "forward", json!([["b", "c"]])), 200),
+        (Misbehaving::call("d", "notify", json!(["e"])), 200),
+        (Misbehaving::call("f", "begin", json!(["g"])), 200),
+    ] {
+        assert_eq!(node.send(request).await.0, status);
+    }
+    assert_ne!(node.send(Misbehaving::call("h", "hang", json!([]))).await.0, 200);
+    let spans = Vec::new();
+    let mut received = Received { requests, spans };
+
+    let first = received.of_actor("hop.forward", "a").await;
+    let second = received.child("hop.forward", &first).await;
+    let third = received.child("hop.forward", &second).await;
+    assert_eq!(attribute(&third, "actor.key").as_deref(), Some("c"));
+    received.child("hop.on_create", &second).await;
+    let (queue, commit) = (
+        received.child("queue", &third).await,
+        received.child("commit", &third).await,
+    );
+    assert!(queue.start_time_unix_nano <= queue.end_time_unix_nano);
+    assert!(queue.start_time_unix_nano < commit.start_time_unix_nano);
+    assert!(commit.start_time_unix_nano < commit.end_time_unix_nano);
+
+    let sender = received.of_actor("hop.notify", "d").await;
+    let target = received.linked("hop.forward", &sender).await;
+    assert!(target.parent_span_id.is_empty() && target.trace_id != sender.trace_id);
+
+    let starter = received.of_actor("hop.begin", "f").await;
+    let step = received.linked("hop.deliver", &starter).await;
+    assert_eq!(attribute(&step, "step").as_deref(), Some("hand over"));
+    received.child("hop.forward", &step).await;
+
+    let hung = received.of_actor("hop.hang", "h").await;
+    assert_eq!(
+        attribute(&hung, "error.type").as_deref(),
+        Some("turn.interrupted")
+    );
+    let is_unsampled = |span: &Span| matches!(attribute(span, "actor.key").as_deref(), Some("x" | "y"));
+    assert!(!received.spans.iter().any(is_unsampled));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn endpoint_that_a_node_cannot_use_gets_a_warning_and_stops_no_command() {
+    let dir = tempfile::tempdir().unwrap();
+    let variables = [("OTEL_EXPORTER_OTLP_ENDPOINT", "https://127.0.0.1:1")];
+    let node = Misbehaving::start(dir.path(), dir.path().join("log"), &variables);
+    let log = node.node.stderr();
+    assert!(
+        log.contains("exports no traces") && log.contains("http://"),
+        "{log}"
+    );
+    let mut status = clinch(&["status", "--gateway", &format!("http://{}", node.address)]);
+    status.envs(variables);
+    let output = run_command(status, PATIENCE);
+    assert!(output.status.success() && !text(&output.stderr).contains("traces"));
 }

@@ -218,6 +218,8 @@ pub struct SendOut {
     pub op: CallOp,
     /// The key of its turn for side effects.
     pub cause: Option<RequestId>,
+    /// The span of its turn.
+    pub trace: Option<clinch_types::TraceContext>,
 }
 
 /// All effects of one turn, except the new state.

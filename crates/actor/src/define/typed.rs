@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clinch_types::{code, group, limits};
-use tracing::Instrument as _;
 
 use super::actor::{ResponseFn, Run};
 use super::connection_hooks;
 use super::registry::RegistryError;
 use crate::context::turn::Effect;
+use crate::trace::CodeSpan;
 use crate::{
     Access, ActionInfo, Actor, ActorOptions, ActorType, Any, Args, BoxFuture, ConnHooks, ConnSeat, Ctx,
     Error, Frame, Hook, Input, Spec, StateArc, Turn, UnreadArguments, cbor, raw_http,
@@ -104,7 +104,7 @@ impl<A: Actor> TypeOf<A> {
         + 'static,
     ) -> BoxFuture<'static, (StateArc, Result<Vec<u8>, Error>)> {
         let spec = self.spec.clone();
-        let span = turn.code_span(what);
+        let span = CodeSpan::of(&turn, what);
         let run = async move {
             let result = match unique::<A>(&mut state) {
                 Ok(actor) => work(&spec, actor, Ctx::new(turn.clone())).await,
@@ -113,9 +113,9 @@ impl<A: Actor> TypeOf<A> {
             let result = result
                 .map_err(Error::into_definite)
                 .and_then(|output| turn.verdict(what).map(|()| output));
-            (state, noted(result))
+            (state, result)
         };
-        Box::pin(run.instrument(span))
+        span.around(Box::pin(run))
     }
 
     fn hook_fn(&self, hook: Hook) -> Option<crate::define::actor::HookFn<A>> {
@@ -147,19 +147,6 @@ fn check_actor_name(name: &'static str) -> Result<(), RegistryError> {
 /// The node misused the interface: an action of another kind, or a state of another type.
 fn misuse(what: &str) -> Error {
     Error::internal(format!("the actor was run incorrectly by its node: {what}"))
-}
-
-/// Records a failure and its cause in the current span.
-fn noted<T>(result: Result<T, Error>) -> Result<T, Error> {
-    if let Err(error) = &result {
-        let span = tracing::Span::current();
-        span.record("otel.status_code", "ERROR");
-        span.record(
-            "error.type",
-            tracing::field::display(format_args!("{}.{}", error.group(), error.code())),
-        );
-    }
-    result
 }
 
 /// The final check of a result before it is sent.
@@ -259,7 +246,7 @@ impl<A: Actor> ActorType for TypeOf<A> {
 
     fn create(&self, turn: Arc<Turn>, input: Option<Bytes>) -> BoxFuture<'static, Result<StateArc, Error>> {
         let create = self.spec.create;
-        let span = turn.code_span("create");
+        let span = CodeSpan::of(&turn, "create");
         let work = async move {
             let made = create(Ctx::new(turn.clone()), Input(input))
                 .await
@@ -267,7 +254,7 @@ impl<A: Actor> ActorType for TypeOf<A> {
             turn.verdict("create")?;
             Ok(Arc::new(made) as StateArc)
         };
-        Box::pin(async move { noted(work.await) }.instrument(span))
+        span.around(Box::pin(work))
     }
 
     fn encode(&self, state: &StateArc, out: &mut Vec<u8>) -> Result<(), Error> {
@@ -320,7 +307,7 @@ impl<A: Actor> ActorType for TypeOf<A> {
             return Box::pin(ready((state, Err(misuse("not an exclusive action")))));
         };
         let (name, before) = (self.info(action), self.spec.before_response);
-        let span = turn.code_span(name);
+        let span = CodeSpan::of(&turn, name);
         let work = async move {
             let ready = parse_args(&turn, name, &args).and_then(|args| Ok((unique::<A>(&mut state)?, args)));
             let result = match ready {
@@ -330,9 +317,9 @@ impl<A: Actor> ActorType for TypeOf<A> {
                 }
                 Err(error) => Err(error),
             };
-            (state, noted(finish(&turn, name, result)))
+            (state, finish(&turn, name, result))
         };
-        Box::pin(work.instrument(span))
+        span.around(Box::pin(work))
     }
 
     fn shared(
@@ -346,7 +333,7 @@ impl<A: Actor> ActorType for TypeOf<A> {
             return Box::pin(ready(Err(misuse("not a shared action"))));
         };
         let (name, before) = (self.info(action), self.spec.before_response);
-        let span = turn.code_span(name);
+        let span = CodeSpan::of(&turn, name);
         let work = async move {
             let args = parse_args(&turn, name, &args)?;
             let actor = borrowed::<A>(&state)?;
@@ -354,7 +341,7 @@ impl<A: Actor> ActorType for TypeOf<A> {
             let result = pass(before, actor, &turn, name, result);
             finish(&turn, name, result)
         };
-        Box::pin(async move { noted(work.await) }.instrument(span))
+        span.around(Box::pin(work))
     }
 
     fn interleaved(
@@ -367,7 +354,7 @@ impl<A: Actor> ActorType for TypeOf<A> {
             return Box::pin(ready(Err(misuse("not an interleaved action"))));
         };
         let (name, before) = (self.info(action), self.spec.before_response);
-        let span = turn.code_span(name);
+        let span = CodeSpan::of(&turn, name);
         let work = async move {
             let args = parse_args(&turn, name, &args)?;
             let mut result = run(Ctx::new(turn.clone()), args).await;
@@ -378,7 +365,7 @@ impl<A: Actor> ActorType for TypeOf<A> {
             }
             finish(&turn, name, result)
         };
-        Box::pin(async move { noted(work.await) }.instrument(span))
+        span.around(Box::pin(work))
     }
 
     fn vars(
@@ -490,7 +477,7 @@ impl<A: Actor> ActorType for TypeOf<A> {
         let Some(run) = self.hook_fn(hook) else {
             return Box::pin(ready((state, Ok(()))));
         };
-        let span = turn.code_span(hook.name());
+        let span = CodeSpan::of(&turn, hook.name());
         let work = async move {
             let result = match unique::<A>(&mut state) {
                 Ok(actor) => run(actor, Ctx::new(turn.clone()))
@@ -499,8 +486,8 @@ impl<A: Actor> ActorType for TypeOf<A> {
                 Err(error) => Err(error),
             };
             let result = result.and_then(|()| turn.verdict("the hook"));
-            (state, noted(result))
+            (state, result)
         };
-        Box::pin(work.instrument(span))
+        span.around(Box::pin(work))
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_types::{
     ActorId, CallOp, CallReply, CallRequest, ClientContext, ConnId, Consistency, Dedup, PlainCall, RegionId,
-    RequestId, Target, keyed, planted,
+    RequestId, Target, TraceContext, keyed, planted,
 };
 
 use crate::{Body, Error};
@@ -85,6 +85,8 @@ pub struct OutgoingCall {
     pub request: Option<OwnRequest>,
     /// How the call reaches the actor, when it opens a connection or travels over one.
     pub client: Option<Box<ClientContext>>,
+    /// The span of the caller.
+    pub trace: Option<TraceContext>,
 }
 
 impl OutgoingCall {
@@ -103,6 +105,7 @@ impl OutgoingCall {
             params: None,
             request: None,
             client: None,
+            trace: None,
         }
     }
 
@@ -119,6 +122,7 @@ impl OutgoingCall {
             has_unblocked_caller: self.has_unblocked_caller,
             cause: self.cause,
             client: self.client,
+            trace: self.trace.map_or([0; 25], TraceContext::to_bytes),
             params: self.params.map(Vec::from),
             ..CallRequest::new(self.target, keyed::wrap(self.op, key))
         };

@@ -1,14 +1,17 @@
 //! The turn log: the latest turns of a shard, with their cause, duration and outcome.
 //!
 //! Invariant: the size is limited per shard, so an actor without turns costs nothing. A turn that ends well allocates nothing
-//! here, except for the trace context of its caller. A turn that fails allocates its error.
+//! here, except for its trace context. A turn that fails allocates its error. The waits of a turn are also added to its span here.
 //! Not here: answering requests for the log (`shard::status`), warnings drawn from it (`warnings`).
 
 use std::num::{NonZeroU32, NonZeroU64};
 use std::time::Duration;
 
+use clinch_actor::trace::{self, Phase};
 use clinch_actor::{Error, Origin, Turn};
-use clinch_types::{ActorId, CallError, Epoch, RequestId, TurnCause, TurnOutcome, TurnTrace, WallMs};
+use clinch_types::{
+    ActorId, CallError, Epoch, RequestId, TraceContext, TurnCause, TurnOutcome, TurnTrace, WallMs,
+};
 use tokio::time::Instant;
 
 use crate::PendingCall;
@@ -30,6 +33,7 @@ pub(crate) struct Begun {
     cause: TurnCause,
     wall: WallMs,
     pub(crate) at: Instant,
+    span: Option<TraceContext>,
 }
 
 impl Begun {
@@ -47,6 +51,7 @@ impl Begun {
             cause,
             wall: turn.now,
             at: turn.began,
+            span: turn.spans.own(),
         }
     }
 }
@@ -60,6 +65,13 @@ enum End {
     TimedOut,
 }
 
+/// The spans of a turn in a trace.
+#[derive(Debug)]
+struct Spans {
+    caller: Option<TraceContext>,
+    own: Option<TraceContext>,
+}
+
 /// A turn in the log.
 #[derive(Debug)]
 pub(crate) struct TurnRecord {
@@ -67,7 +79,7 @@ pub(crate) struct TurnRecord {
     request: RequestId,
     what: &'static str,
     end: End,
-    trace: Option<Box<[u8; 25]>>,
+    spans: Option<Box<Spans>>,
     began: WallMs,
     /// The batch with its effects, until that is committed.
     batch: Option<NonZeroU64>,
@@ -142,12 +154,16 @@ impl TurnLog {
         let waited = call.map_or(ending.late, |call| {
             begun.at.saturating_duration_since(call.arrived)
         });
+        let (caller, own) = (call.and_then(|call| call.trace.as_deref().copied()), begun.span);
+        if let Some(own) = own.filter(|_| call.is_some() || !waited.is_zero()) {
+            trace::phase(own, Phase::Queue, begun.at.elapsed(), waited);
+        }
         let record = TurnRecord {
             actor: *actor,
             request: call.map_or_else(RequestId::default, |call| call.request),
             what: begun.what,
             end,
-            trace: call.and_then(|call| call.trace.clone()),
+            spans: caller.or(own).map(|_| Box::new(Spans { caller, own })),
             began: begun.wall,
             batch: None,
             ended_us: self.age(ending.at),
@@ -225,6 +241,9 @@ impl TurnLog {
                     let took = now.saturating_sub(record.ended_us);
                     record.commit_us = NonZeroU32::new(u32::try_from(took).unwrap_or(u32::MAX).max(1));
                     record.batch = None;
+                    if let Some(own) = record.spans.as_ref().and_then(|spans| spans.own) {
+                        trace::phase(own, Phase::Commit, Duration::ZERO, Duration::from_micros(took));
+                    }
                 }
                 Some(_) => unsettled = unsettled.min(number),
                 None => {}
@@ -284,7 +303,9 @@ impl TurnRecord {
             cause: self.cause,
             exclusive: self.exclusive,
             request: self.request,
-            trace: self.trace.as_deref().copied().unwrap_or([0; 25]),
+            trace: (self.spans.as_ref())
+                .and_then(|spans| spans.caller)
+                .map_or([0; 25], TraceContext::to_bytes),
             began: self.began,
             waited_us: self.waited_us,
             ran_us: self.ran_us,
@@ -329,6 +350,7 @@ mod tests {
                 cause: TurnCause::Call,
                 wall: WallMs(began),
                 at,
+                span: None,
             },
             call: None,
             late: Duration::from_millis(3),

@@ -10,11 +10,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clinch_actor::database::SqlRequest;
+use clinch_actor::trace::Source;
 use clinch_actor::{
     ActorMeta, ActorType, ConnSeat, Durability, Error, Frame, Hook, Life, ReadState, ScheduleEntry,
     ScheduleId, StateArc, Turn, UpdateState,
 };
-use clinch_types::{CallRequest, ClientContext, ConnId, HttpRequest, RequestId, Version, Wait, WallMs};
+use clinch_types::{
+    CallRequest, ClientContext, ConnId, HttpRequest, RequestId, TraceContext, Version, Wait, WallMs,
+};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -38,7 +41,7 @@ pub(crate) struct PendingCall {
     /// When the call reached the shard.
     pub(crate) arrived: Instant,
     /// W3C trace context, if the call has one.
-    pub(crate) trace: Option<Box<[u8; 25]>>,
+    pub(crate) trace: Option<Box<TraceContext>>,
     pub(crate) reply: ReplyTo,
     /// Whether this call created the actor.
     pub(crate) created: bool,
@@ -424,6 +427,15 @@ impl PendingCall {
         self.cause.as_deref().copied().unwrap_or(self.request)
     }
 
+    /// The span of its caller or sender.
+    pub(crate) fn source(&self) -> Option<Source> {
+        let context = **self.trace.as_ref()?;
+        Some(match self.send {
+            Some(_) => Source::Link(context),
+            None => Source::Parent(context),
+        })
+    }
+
     /// Whether the call comes from outside the cluster, and not over an admitted connection.
     pub(crate) fn is_outside(&self) -> bool {
         self.caller
@@ -469,7 +481,7 @@ impl PendingCall {
             cause: request.cause.take(),
             deadline,
             arrived,
-            trace: (request.trace != [0; 25]).then(|| Box::new(request.trace)),
+            trace: TraceContext::from_bytes(request.trace).map(Box::new),
             reply,
             created: false,
             moves_to: None,

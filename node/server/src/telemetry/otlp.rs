@@ -3,7 +3,7 @@
 //! Invariant: turns never wait for the collector. A turn puts its span into a bounded queue, or drops it if the queue
 //! is full. One task sends the queue in batches. Spans that the collector does not accept in time are dropped and
 //! counted.
-//! Not here: the spans themselves (`clinch_actor::SPANS`), the log (`cli`).
+//! Not here: the spans themselves (`clinch_actor::trace`), the log (`cli`).
 //!
 //! Programs that run `clinch::cli::main_with` have this export. Others add it to their subscriber:
 //!
@@ -18,25 +18,21 @@
 //! # Ok(()) }
 //! ```
 
-use std::sync::OnceLock;
 use std::time::Duration;
 
-use clinch_actor::SPANS;
+use clinch_actor::trace::SPANS;
 use clinch_types::text;
 use metrics::counter;
 use opentelemetry::Context;
-use opentelemetry::propagation::{Extractor, TextMapPropagator as _};
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_otlp::{SpanExporter, WithExportConfig as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
-use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::{SdkTracerProvider, Span, SpanData, SpanExporter as _, SpanProcessor};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::Subscriber;
 use tracing::level_filters::LevelFilter;
-use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 use tracing_subscriber::Layer;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::registry::LookupSpan;
@@ -72,7 +68,7 @@ pub struct Export {
 
 /// A layer that collects the spans of turns and no others, and the export that sends them. `None` if no variable names
 /// a collector. These standard variables are supported: `OTEL_EXPORTER_OTLP_ENDPOINT`, `.._TRACES_ENDPOINT`,
-/// `.._HEADERS`, `OTEL_SERVICE_NAME` (default: `clinch`), `OTEL_RESOURCE_ATTRIBUTES`, `OTEL_TRACES_SAMPLER`.
+/// `.._HEADERS`, `OTEL_SERVICE_NAME` (default: `clinch`), `OTEL_RESOURCE_ATTRIBUTES`, `OTEL_TRACES_SAMPLER`, `OTEL_SDK_DISABLED`.
 ///
 /// # Errors
 /// When the address of the collector does not begin with `http://`. For TLS, run a collector next to the node that
@@ -85,6 +81,9 @@ where
     let Some((name, endpoint)) = ENDPOINTS.iter().find_map(|name| Some((*name, set(name)?))) else {
         return Ok(None);
     };
+    if set("OTEL_SDK_DISABLED").is_some_and(|text| text.eq_ignore_ascii_case("true")) {
+        return Ok(None);
+    }
     anyhow::ensure!(
         endpoint.starts_with("http://"),
         "{name} is {:?}: it must begin with http://",
@@ -105,8 +104,10 @@ where
         .with_resource(resource)
         .with_span_processor(queue)
         .build();
+    let tracer = provider.tracer("clinch");
+    super::tracer::export_with(&tracer);
     let layer = tracing_opentelemetry::layer()
-        .with_tracer(provider.tracer("clinch"))
+        .with_tracer(tracer)
         .with_location(false)
         .with_threads(false)
         .with_tracked_inactivity(false)
@@ -216,30 +217,6 @@ impl Export {
             }
             None => {}
         }
-    }
-}
-
-/// Makes a span a child of the one that `traceparent` names, if there is one.
-pub(crate) fn continue_trace(span: &tracing::Span, headers: &[(String, String)]) {
-    static PROPAGATOR: OnceLock<TraceContextPropagator> = OnceLock::new();
-    if headers.iter().any(|(name, _)| name == "traceparent") {
-        let propagator = PROPAGATOR.get_or_init(TraceContextPropagator::new);
-        // Fails when no collector is configured, which is fine.
-        let _ = span.set_parent(propagator.extract_with_context(&Context::new(), &Headers(headers)));
-    }
-}
-
-/// Headers whose names are already in lower case.
-struct Headers<'a>(&'a [(String, String)]);
-
-impl Extractor for Headers<'_> {
-    fn get(&self, name: &str) -> Option<&str> {
-        let found = self.0.iter().find(|(known, _)| known == name);
-        found.map(|(_, value)| value.as_str())
-    }
-
-    fn keys(&self) -> Vec<&str> {
-        self.0.iter().map(|(name, _)| name.as_str()).collect()
     }
 }
 
