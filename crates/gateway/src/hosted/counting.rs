@@ -23,6 +23,8 @@ use crate::state::Gateway;
 
 /// Unanswered actions of one socket that are remembered. With more, those with the lowest ids are not counted.
 const PENDING_MAX: usize = 1024;
+/// The status with which RivetKit answers for a raw handler that takes too long.
+const TIMED_OUT: u16 = 408;
 /// Bytes that are remembered of the name of an action.
 const NAME_MAX: usize = 64;
 
@@ -70,7 +72,7 @@ pub(super) fn request(
         _ => return,
     };
     let error = match answered {
-        Ok(response) if response.status < fails_from => None,
+        Ok(response) if response.status < fails_from && response.status != TIMED_OUT => None,
         Ok(Response { status, body, .. }) => {
             let name = headers
                 .get("x-rivet-encoding")

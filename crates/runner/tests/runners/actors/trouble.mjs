@@ -35,7 +35,7 @@ export async function buildActors({ actor, UserError, load }) {
 			nap: (c) => c.sleep(),
 		},
 	});
-	const hasty = actor({ options: { actionTimeout: 500 }, actions: { take: (c, how) => c.client().store.getOrCreate(c.key).take(how) } });
+	const hasty = actor({ options: { actionTimeout: 2000 }, actions: { take: (c, how) => c.client().store.getOrCreate(c.key).take(how) } });
 	const job = actor({ run: workflow((ctx) => ctx.step({ name: "charge", maxRetries: 0, run: () => Promise.reject(thrown()) })) });
 	return { front: hop("middle"), middle: hop("store"), store, hasty, job };
 }
