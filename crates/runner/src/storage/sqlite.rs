@@ -38,6 +38,7 @@ pub(crate) struct Sqlite {
     pub(crate) token: Option<Vec<u8>>,
     /// The number of pages, once it is known.
     size: u32,
+    erases: bool,
     eraser: Eraser,
     /// What the last commit has left to be erased, from the pages and from the dictionary.
     unerased: Option<Box<(Leftovers, Losses)>>,
@@ -59,12 +60,21 @@ impl Sqlite {
             may_patch: false,
             token: None,
             size: 0,
+            erases: true,
             eraser: Eraser::default(),
             unerased: None,
             store,
             is_untidy,
             stage: None,
             read_ahead: ReadAhead::default(),
+        }
+    }
+
+    /// For an import. Its commits are no transactions, and it compares their pages, so nothing is erased from them.
+    pub(super) fn for_import(store: Store) -> Self {
+        Self {
+            erases: false,
+            ..Self::new(store, false)
         }
     }
 
@@ -182,7 +192,10 @@ impl Sqlite {
         is_whole_commit: bool,
     ) -> Result<Vec<Vec<Page>>, StoreError> {
         pages.iter().try_for_each(check_page)?;
-        let emptied = self.eraser.erase(&mut pages, is_whole_commit);
+        let emptied = match self.erases {
+            true => self.eraser.erase(&mut pages, is_whole_commit),
+            false => Vec::new(),
+        };
         let patched = match self.may_patch {
             true => Some(self.patches.pack(&pages, is_whole_commit).await),
             false => None,

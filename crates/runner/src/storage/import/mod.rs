@@ -167,7 +167,7 @@ async fn write(store: Store, piece: Piece) -> Result<Piece, StoreError> {
         Piece::Pages(pages) => {
             let numbers = Vec::from_iter(pages.iter().map(|(number, _)| *number));
             let (size, head) = (numbers.last().copied().unwrap_or_default(), None);
-            let mut sqlite = Sqlite::new(store, false);
+            let mut sqlite = Sqlite::for_import(store);
             sqlite.run(SqliteOp::Commit { pages, size, head }).await?;
             let SqliteAnswer::Pages { pages, .. } =
                 sqlite.run(SqliteOp::GetPages { pages: numbers, head }).await?
