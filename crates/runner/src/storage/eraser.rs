@@ -1,6 +1,9 @@
 //! Erases deleted rows from the pages of a commit, and names the stored pages that still have some. It works for the SQLite of any runner.
 //!
 //! Invariant: only bytes that SQLite never reads are changed, so the runner may keep its own pages.
+//! It may then write the last page of a row again, with the erased bytes and without the row's other pages. So the links to such pages are
+//! kept. They stay true, because only this generation commits, and a commit writes a page, lists it as free, or shrinks the database before
+//! that page loses its role.
 //! Not here: writing those stored pages, and the dictionary (`patches`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +14,8 @@ use crate::protocol::Page;
 
 /// Free pages that are remembered, and that a commit empties by itself: those of about two lists.
 const FREE_MAX: usize = 2048;
+/// Pages whose links are kept between commits.
+const KEPT_MAX: usize = 1024;
 
 /// The eraser of one generation.
 #[derive(Default)]
@@ -18,8 +23,14 @@ pub(super) struct Eraser {
     /// The pages of the commit under way.
     survey: Survey,
     written: BTreeSet<u32>,
+    /// The pages whose ends it has erased.
+    cut: Vec<u32>,
     /// Some pages that were free and erased before it.
     free: BTreeSet<u32>,
+    /// The links to the last pages of rows whose ends were erased before it, and those pages, the latest first.
+    kept: (Survey, Vec<u32>),
+    /// The number of pages before it, from the second commit on.
+    size: Option<u32>,
 }
 
 /// What a commit leaves to be erased before the next one.
@@ -31,25 +42,29 @@ pub(super) struct Leftovers {
 }
 
 impl Eraser {
-    /// Forgets the pages of the last commit, which is done or given up.
-    pub(super) fn forget_commit(&mut self) {
-        (self.survey, self.written) = Default::default();
+    /// Begins a commit, and forgets one that was given up.
+    pub(super) fn begin_commit(&mut self) {
+        (self.survey, self.written, self.cut) = (self.kept.0.clone(), BTreeSet::new(), Vec::new());
     }
 
-    /// Takes some pages of the commit, or all. Returns further pages that the commit must write as zeros.
-    pub(super) fn erase(&mut self, pages: &mut [Page], is_whole_commit: bool) -> Vec<u32> {
+    /// Whether a page is known to have had no rows before the commit.
+    pub(super) fn was_unused(&self, number: u32) -> bool {
+        self.free.contains(&number) || self.size.is_some_and(|size| number > size)
+    }
+
+    /// Takes some pages of the commit, or all with the new number of pages. Returns further pages that the commit must write as zeros.
+    pub(super) fn erase(&mut self, pages: &mut [Page], size: Option<u32>) -> Vec<u32> {
         for (number, page) in &mut *pages {
             wipe(page);
             self.survey.note(*number, page);
             self.written.insert(*number);
         }
-        if !is_whole_commit {
-            return Vec::new();
-        }
-        let mut ends = self.ends();
+        let Some(size) = size else { return Vec::new() };
+        let mut ends = self.ends(size);
         for (number, page) in pages {
             if let Some(end) = ends.remove(number) {
                 page[end..].fill(0);
+                self.cut.push(*number);
                 self.survey.note(*number, page);
             }
         }
@@ -58,22 +73,38 @@ impl Eraser {
         emptied
     }
 
-    fn ends(&self) -> BTreeMap<u32, usize> {
+    fn ends(&mut self, size: u32) -> BTreeMap<u32, usize> {
+        // A vacuum moves and drops pages without listing them as free.
+        if self.size.is_some_and(|before| size < before) {
+            self.survey.retain(&self.written);
+        }
         let mut ends = self.survey.ends();
-        ends.retain(|number, _| self.written.contains(number) || !self.free.contains(number));
+        ends.retain(|number, end| {
+            self.written.contains(number) || (*end == 0 && !self.free.contains(number))
+        });
         ends
     }
 
     /// The commit is done, and the database has so many pages.
     pub(super) fn end_commit(&mut self, size: u32) -> Leftovers {
-        let (mut ends, free) = (self.ends(), BTreeSet::from_iter(self.survey.free().into_keys()));
+        let (mut ends, free) = (
+            self.ends(size),
+            BTreeSet::from_iter(self.survey.free().into_keys()),
+        );
         ends.retain(|number, _| *number <= size);
         let freed = &free - &self.free;
         match free.is_empty() {
             true => self.free.retain(|number| !self.written.contains(number)),
             false => self.free = free.into_iter().take(FREE_MAX).collect(),
         }
-        self.forget_commit();
+        let cut = self
+            .cut
+            .iter()
+            .chain(ends.keys())
+            .filter(|number| !self.free.contains(number));
+        let lasts = Vec::from_iter(cut.chain(&self.kept.1).copied());
+        (self.kept, self.size) = (self.survey.chains(&lasts, KEPT_MAX), Some(size));
+        (self.survey, self.written, self.cut) = Default::default();
         Leftovers { ends, freed }
     }
 }

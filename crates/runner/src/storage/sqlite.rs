@@ -97,7 +97,7 @@ impl Sqlite {
         if matches!(op, SqliteOp::Commit { .. } | SqliteOp::StageBegin { .. }) {
             self.stage = None;
             self.patches.end_commit();
-            self.eraser.forget_commit();
+            self.eraser.begin_commit();
         }
         if !(planted!("runner-read-while-folding") && matches!(op, SqliteOp::GetPages { .. })) {
             self.tidy().await?;
@@ -105,7 +105,7 @@ impl Sqlite {
         match op {
             SqliteOp::GetPages { pages, head } => self.read(pages, head).await,
             SqliteOp::Commit { pages, size, head } => {
-                let mut pieces = self.pieces(pages, true).await?;
+                let mut pieces = self.pieces(pages, Some(size)).await?;
                 if pieces.len() <= 1 {
                     let pages = pieces.pop().unwrap_or_default();
                     let commit = FencedChange::Commit { head, pages, size };
@@ -143,7 +143,7 @@ impl Sqlite {
                         stage.bytes
                     )));
                 }
-                let pieces = self.pieces(pages, false).await?;
+                let pieces = self.pieces(pages, None).await?;
                 self.write_stage(Some(stage.head), pieces).await?;
                 stage.firsts.insert(first);
                 Ok(SqliteAnswer::Number(self.stage.insert(stage).bytes))
@@ -176,7 +176,7 @@ impl Sqlite {
 
     /// Adds pages to the first commit, which has no limit of size.
     pub(super) async fn stage_first(&mut self, pages: Vec<Page>) -> Result<(), StoreError> {
-        let pieces = self.pieces(pages, false).await?;
+        let pieces = self.pieces(pages, None).await?;
         self.write_stage(Some(0), pieces).await
     }
 
@@ -185,19 +185,19 @@ impl Sqlite {
         self.tidy().await
     }
 
-    /// The pages in their stored form, in parts that fit a call.
+    /// The pages in their stored form, in parts that fit a call. A whole commit has the new number of pages.
     async fn pieces(
         &mut self,
         mut pages: Vec<Page>,
-        is_whole_commit: bool,
+        size: Option<u32>,
     ) -> Result<Vec<Vec<Page>>, StoreError> {
         pages.iter().try_for_each(check_page)?;
         let emptied = match self.erases {
-            true => self.eraser.erase(&mut pages, is_whole_commit),
+            true => self.eraser.erase(&mut pages, size),
             false => Vec::new(),
         };
         let patched = match self.may_patch {
-            true => Some(self.patches.pack(&pages, is_whole_commit).await),
+            true => Some(self.patches.pack(&pages, size.is_some(), &self.eraser).await),
             false => None,
         };
         let mut packed = match patched {

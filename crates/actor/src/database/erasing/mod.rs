@@ -7,7 +7,7 @@ mod survey;
 mod tree;
 
 pub use self::survey::Survey;
-use self::tree::{Kind, Tree};
+use self::tree::{Cell, Kind, Tree};
 use super::PAGE;
 
 /// Overwrites the free space in a page of a table or an index with zeros. For the free space of other pages, see [`Survey`].
@@ -23,17 +23,27 @@ pub fn wipe(page: &mut [u8]) {
     page.copy_from_slice(&wiped);
 }
 
-/// Whether an earlier version of a wiped page has data that the page has lost. The numbers of a row that stays in its place do not count.
+/// Whether an earlier version of a wiped page has data that the page has lost. A row of a table that keeps its place, row id
+/// and size does not count.
 pub fn has_lost_data(earlier: &[u8], page: &[u8]) -> bool {
     let mut data = earlier.to_vec();
     if let Some(tree) = Tree::read(earlier) {
         tree.structure().for_each(|range| data[range].fill(0));
+        let leaf = Tree::read(page).filter(|tree| tree.kind == Kind::TableLeaf);
+        let stays = |cell: &Cell| {
+            leaf.iter()
+                .flat_map(|leaf| &leaf.cells)
+                .any(|now| now.head == cell.head)
+                && page[cell.head.clone()] == earlier[cell.head.clone()]
+        };
         for cell in &tree.cells {
             let range = cell.bytes.clone();
             match tree.kind {
                 Kind::TableInterior => data[range].fill(0),
-                Kind::TableLeaf if page.get(range.clone()) != Some(&earlier[range]) => {
-                    cell.numbers(earlier).for_each(|range| data[range].fill(0));
+                Kind::TableLeaf
+                    if page.get(range.clone()) != Some(&earlier[range.clone()]) && stays(cell) =>
+                {
+                    data[range].fill(0);
                 }
                 Kind::TableLeaf | Kind::IndexInterior | Kind::IndexLeaf => {}
             }

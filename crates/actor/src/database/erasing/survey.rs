@@ -2,14 +2,16 @@
 //!
 //! The pages are those of a whole database, or all that one transaction has written. SQLite adds a freed page to the first list of free
 //! pages, so a transaction writes each list between page 1 and the pages that it has freed.
-//! Invariant: only links between noted pages count.
+//! A transaction's survey may begin with some [chains](Survey::chains) of the one before it.
+//! Invariant: only links between noted pages count, and each note is of the current content of its page.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::tree::{MAGIC, OVERFLOW_BYTES, Tree};
 use super::{PAGE, number_at};
 
 /// What a page may be. Which it is, only the links to it tell.
+#[derive(Clone)]
 enum Noted {
     /// A page of a table or an index, with the overflow of its cells.
     Tree(Vec<(u32, usize)>),
@@ -22,8 +24,19 @@ enum Noted {
     },
 }
 
+/// The overflow pages of a row, all of which are noted.
+struct Chain {
+    /// The page of its cell, and the link there.
+    tree: u32,
+    overflow: (u32, usize),
+    pages: Vec<u32>,
+    /// The last page, and the end of the row in it.
+    last: u32,
+    end: usize,
+}
+
 /// See the module.
-#[derive(Default)]
+#[derive(Default, Clone)]
 pub struct Survey {
     first_list: u32,
     pages: BTreeMap<u32, Noted>,
@@ -82,13 +95,9 @@ impl Survey {
     pub fn ends(&self) -> BTreeMap<u32, usize> {
         let free = self.free();
         let mut ends = free.clone();
-        for (number, page) in &self.pages {
-            let Noted::Tree(overflows) = page else { continue };
-            let lasts = overflows.iter().filter_map(|overflow| self.last_of(*overflow));
-            for (last, end) in lasts.filter(|_| !free.contains_key(number)) {
-                let known = ends.entry(last).or_default();
-                *known = end.max(*known);
-            }
+        for chain in self.all_chains(&free) {
+            let known = ends.entry(chain.last).or_default();
+            *known = chain.end.max(*known);
         }
         ends.retain(
             |number, end| !matches!(self.pages.get(number), Some(Noted::Other { len, .. }) if *len <= *end),
@@ -96,14 +105,87 @@ impl Survey {
         ends
     }
 
-    /// The last page of an overflow, and the end of the row in it.
-    fn last_of(&self, (mut page, mut bytes): (u32, usize)) -> Option<(u32, usize)> {
+    /// Forgets the notes of all other pages.
+    pub fn retain(&mut self, pages: &BTreeSet<u32>) {
+        self.pages.retain(|number, _| pages.contains(number));
+    }
+
+    /// A survey with only the links that lead to these last pages of rows, and those of them that it has. Of the pages in their order, it
+    /// takes each whose links still fit into so many notes. It has all known links to a page, or none.
+    pub fn chains(&self, lasts: &[u32], notes_max: usize) -> (Self, Vec<u32>) {
+        let (mut kept, mut found) = (Self::default(), Vec::new());
+        if lasts.is_empty() {
+            return (kept, found);
+        }
+        let (free, mut by_last) = (self.free(), BTreeMap::<_, Vec<_>>::new());
+        for chain in self.all_chains(&free) {
+            by_last.entry(chain.last).or_default().push(chain);
+        }
+        for last in lasts {
+            let Some(chains) = by_last.remove(last) else {
+                continue;
+            };
+            let pages = Vec::from_iter(chains.iter().flat_map(|chain| &chain.pages));
+            if kept.pages.len() + chains.len() + pages.len() > notes_max
+                || pages.iter().any(|number| free.contains_key(number))
+            {
+                continue;
+            }
+            for number in pages {
+                if let Some(&Noted::Other { next, len, .. }) = self.pages.get(number) {
+                    kept.pages.insert(
+                        *number,
+                        Noted::Other {
+                            next,
+                            len,
+                            listed: None,
+                        },
+                    );
+                }
+            }
+            for chain in chains {
+                if let Noted::Tree(overflows) =
+                    kept.pages.entry(chain.tree).or_insert(Noted::Tree(Vec::new()))
+                {
+                    overflows.push(chain.overflow);
+                }
+            }
+            found.push(*last);
+        }
+        (kept, found)
+    }
+
+    fn all_chains(&self, free: &BTreeMap<u32, usize>) -> Vec<Chain> {
+        let mut chains = Vec::new();
+        for (number, page) in &self.pages {
+            if let Noted::Tree(overflows) = page
+                && !free.contains_key(number)
+            {
+                chains.extend(
+                    overflows
+                        .iter()
+                        .filter_map(|overflow| self.chain(*number, *overflow)),
+                );
+            }
+        }
+        chains
+    }
+
+    fn chain(&self, tree: u32, overflow: (u32, usize)) -> Option<Chain> {
+        let ((mut page, mut bytes), mut pages) = (overflow, Vec::new());
         loop {
             let Noted::Other { next, .. } = self.pages.get(&page)? else {
                 return None;
             };
+            pages.push(page);
             if bytes <= OVERFLOW_BYTES {
-                return (*next == 0).then_some((page, 4 + bytes));
+                return (*next == 0).then_some(Chain {
+                    tree,
+                    overflow,
+                    pages,
+                    last: page,
+                    end: 4 + bytes,
+                });
             }
             (page, bytes) = (*next, bytes - OVERFLOW_BYTES);
         }

@@ -35,8 +35,8 @@ pub(super) struct Tree {
 
 pub(super) struct Cell {
     pub(super) bytes: Range<usize>,
-    /// The part of the row that is in this page.
-    row: Range<usize>,
+    /// The bytes before the row. In a leaf of a table, they are its size and its row id.
+    pub(super) head: Range<usize>,
     /// The first overflow page, and the bytes of the row from there on.
     pub(super) overflow: Option<(u32, usize)>,
 }
@@ -138,29 +138,8 @@ impl Cell {
         let end = (at + local + overflow.map_or(0, |_| 4)).max(start + 4);
         (end <= PAGE).then_some(Self {
             bytes: start..end,
-            row: at..at + local,
+            head: start..at,
             overflow,
         })
-    }
-
-    /// The places of the integers and reals of its row in the page.
-    pub(super) fn numbers(&self, page: &[u8]) -> impl Iterator<Item = Range<usize>> {
-        let (row, mut at) = (&page[self.row.clone()], 0);
-        let header = varint(row, &mut at).map_or(0, |len| len.min(PAGE as u64) as usize);
-        let mut value = self.row.start + header;
-        let columns = std::iter::from_fn(move || {
-            let serial_type = (at < header).then(|| varint(row, &mut at))??;
-            let (is_number, len) = match serial_type {
-                0..=4 => (true, serial_type),
-                5 => (true, 6),
-                6 | 7 => (true, 8),
-                8..=11 => (true, 0),
-                _ => (false, (serial_type - 12) / 2),
-            };
-            let start = value;
-            value += len.min(PAGE as u64) as usize;
-            (value <= self.row.end).then_some((is_number, start..value))
-        });
-        columns.filter_map(|(is_number, range)| is_number.then_some(range))
     }
 }

@@ -17,7 +17,7 @@ use clinch_types::{codec, limit};
 
 use self::coding::Dictionary;
 use super::client::{Store, StoreError};
-use super::eraser::Leftovers;
+use super::eraser::{Eraser, Leftovers};
 use super::keys::{DICTIONARY_HEAD, Numbered, number_of};
 use super::messages::FencedChange;
 use crate::protocol::{KvPair, Page};
@@ -31,6 +31,8 @@ const PATCHED_MAX: usize = 16_384;
 const PUT_PAGES: usize = 200;
 /// Most commits that are stored as they are, after some whose content was new.
 const PAUSE_MAX: u32 = 64;
+/// Most pages that are remembered to have nothing in the dictionary.
+const PLAIN_MAX: usize = 1024;
 
 /// The record that describes the dictionary. It is on disk: never change it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
@@ -74,8 +76,12 @@ pub(super) struct Patches {
     skipped: usize,
     /// Whether the commit under way has decided about the dictionary.
     is_decided: bool,
+    /// Whether it is one of a pause.
+    is_paused: bool,
     /// Whether it may overwrite patches.
     overwrites: bool,
+    /// Some pages that were unused and have been no patches since. The [`Head`] may still name them.
+    plain: BTreeSet<u32>,
 }
 
 impl Patches {
@@ -87,7 +93,9 @@ impl Patches {
             pause: 0,
             skipped: 0,
             is_decided: false,
+            is_paused: false,
             overwrites: false,
+            plain: BTreeSet::new(),
         }
     }
 
@@ -96,6 +104,7 @@ impl Patches {
         &mut self,
         pages: &[Page],
         is_whole_commit: bool,
+        eraser: &Eraser,
     ) -> Result<Vec<Page>, StoreError> {
         let mut packed: Vec<Page> = pages.iter().map(|(number, page)| (*number, pack(page))).collect();
         // An overflow page begins with the number of the next one, and the others with their type.
@@ -112,13 +121,22 @@ impl Patches {
             }))
             .await?;
         }
+        let is_new =
+            |plain: &BTreeSet<u32>, number: &u32| eraser.was_unused(*number) || plain.contains(number);
+        for (number, _) in pages.iter().filter(|(number, _)| eraser.was_unused(*number)) {
+            if self.plain.insert(*number) && self.plain.len() > PLAIN_MAX {
+                self.plain.pop_first();
+            }
+        }
         // After an error it has pages that are not stored.
         let Some(mut open) = self.open.take() else {
+            self.overwrites |=
+                self.is_paused && large.iter().any(|(_, (number, _))| !is_new(&self.plain, number));
             return Ok(packed);
         };
         let before = open.head.clone();
         for (at, (number, page)) in large {
-            self.overwrites |= before.patched.contains(number);
+            self.overwrites |= before.patched.contains(number) && !is_new(&self.plain, number);
             let known = open.dictionary.patch(page);
             (open.pages, open.known) = (open.pages + 1, open.known + u32::from(known.is_some()));
             if open.head.patched.len() < PATCHED_MAX
@@ -126,6 +144,7 @@ impl Patches {
             {
                 packed[at].1 = known.unwrap_or_else(|| open.dictionary.push(page.clone()));
                 open.head.patched.insert(*number);
+                self.plain.remove(number);
             }
             tokio::task::consume_budget().await;
         }
@@ -150,7 +169,7 @@ impl Patches {
 
     /// The commit is done, or given up.
     pub(super) fn end_commit(&mut self) -> Losses {
-        self.is_decided = false;
+        (self.is_decided, self.is_paused) = (false, false);
         let mut losses = Losses {
             has_replaced: std::mem::take(&mut self.overwrites),
             ..Losses::default()
@@ -176,7 +195,7 @@ impl Patches {
     /// Reads the dictionary, if that is worth it for a commit with so many pages of large values.
     async fn open_for(&mut self, pages: usize) -> Result<Option<Box<Open>>, StoreError> {
         if self.pause > 0 {
-            (self.pause, self.overwrites) = (self.pause - 1, true);
+            (self.pause, self.is_paused) = (self.pause - 1, true);
             return Ok(None);
         }
         let mut head = self.head().await?;
@@ -226,13 +245,12 @@ impl Patches {
         }
         // A value that is saved again frees its old pages, and may be a little shorter.
         let is_much = |lost: usize| 8 * (lost + losses.cut_off as usize) > 9 * losses.known as usize;
-        if !losses.has_replaced && !is_much(left.freed.len()) {
+        let freed = &left.freed - &self.plain;
+        if !losses.has_replaced && !is_much(freed.len()) {
             return Ok(());
         }
         let head = self.head().await?;
-        match head.pages > 0
-            && (losses.has_replaced || is_much(head.patched.intersection(&left.freed).count()))
-        {
+        match head.pages > 0 && (losses.has_replaced || is_much(head.patched.intersection(&freed).count())) {
             true => self.delete(head).await,
             false => Ok(()),
         }

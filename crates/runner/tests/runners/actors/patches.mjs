@@ -17,6 +17,7 @@ export async function buildActors({ actor, load }) {
 		actions: {
 			splice: (c, ...change) => void (c.state.text = spliced(c.state.text, ...change)),
 			copy: async (c) => void (await c.db.execute("INSERT INTO copies VALUES (?)", c.state.text.slice(0, 50_000))),
+			add: async (c, body) => void (await c.db.execute("INSERT INTO copies VALUES (?)", body)),
 			check: async (c) => ({
 				text: digest(c.state.text),
 				copies: (await c.db.execute("SELECT body FROM copies")).map(({ body }) => digest(body)),

@@ -37,6 +37,15 @@ const erases = (options) => async (t) => {
 		const backup = Buffer.concat(files.map((name) => contentOf(join(path, name))));
 		assert.equal([backup, contentOf(`${path}.image`), readFileSync(`${path}.db`)].map(marksIn), [kept, kept, kept]);
 	};
+	// A list of free pages becomes the last page of a value. The runner keeps its erased end, and later writes that page alone.
+	await sql("CREATE TABLE notes (text)");
+	await sql("CREATE TABLE files (text)");
+	await sql("WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 300) INSERT INTO notes SELECT '<row099>' || hex(zeroblob(16)) FROM n");
+	await sql("DELETE FROM notes WHERE rowid > 0");
+	await sql("INSERT INTO files VALUES (?)", "0".padStart(16_358, "x"));
+	for (const last of "101") await sql("UPDATE files SET text = ?", last.padStart(16_358, "x"));
+	await check();
+
 	for (let row = 100; row < 160; row++) await add(row, [40, 300, 900, 5000, 30_000][row % 5]);
 	await drop("1?[0-4]");
 	// These rows take the freed pages, and leave the end of some unused.
@@ -53,6 +62,7 @@ const erases = (options) => async (t) => {
 	await runner.process.end("SIGKILL");
 	await t.runner(1, { actors: "engine", ...options });
 	assert.equal(await until("the actor", () => sql("PRAGMA integrity_check")), [{ integrity_check: "ok" }]);
+	assert.equal(await sql("SELECT text FROM files"), [{ text: "1".padStart(16_358, "x") }]);
 	await cluster.command("actors", "sql", "books", key, "--erase-deleted");
 	assert.equal(await until("the actor", all), before);
 	await sql("DELETE FROM items");

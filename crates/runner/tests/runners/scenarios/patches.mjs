@@ -19,6 +19,11 @@ async function documentOf(t) {
 			await gateway.call("document", key, "copy");
 			copies.push(digest(text.slice(0, 50_000)));
 		},
+		async add(bytes) {
+			const body = spliced("", 0, 0, bytes, ++seed);
+			await gateway.call("document", key, "add", body);
+			copies.push(digest(body));
+		},
 		async checkAfterKill() {
 			await runner.process.end("SIGKILL");
 			runner = await t.runner(1, { actors: "patches" });
@@ -26,6 +31,8 @@ async function documentOf(t) {
 		},
 	};
 }
+
+const logged = async (t) => Number(/^storage_log_batch_bytes_sum (\S+)/m.exec(await t.cluster.gateway.must("GET", "/metrics"))[1]);
 
 async function start(cluster) {
 	mkdirSync(join(cluster.dir, "cluster"));
@@ -42,14 +49,28 @@ const scenarios = {
 	},
 
 	async "a small change of a state of 1 MB writes little"(t) {
-		const logged = async () => Number(/^storage_log_batch_bytes_sum (\S+)/m.exec(await t.cluster.gateway.must("GET", "/metrics"))[1]);
 		const document = await documentOf(t);
 		await document.splice(0, 0, 1_000_000);
 		await document.checkAfterKill();
-		const before = await logged();
+		const before = await logged(t);
 		for (const at of [Infinity, 0, 500_000, Infinity, Infinity]) await document.splice(at, 0, 5);
-		const bytes = ((await logged()) - before) / 5;
+		const bytes = ((await logged(t)) - before) / 5;
 		assert.ok(bytes > 0 && bytes < 50_000, `${bytes} bytes of log for each change`);
+		await document.checkAfterKill();
+		return `${bytes} bytes`;
+	},
+
+	async "new rows in the pages that a state has freed leave its dictionary"(t) {
+		const document = await documentOf(t);
+		await document.splice(0, 0, 200_000);
+		await document.splice(0, 0, 5);
+		const before = await logged(t);
+		for (let round = 0; round < 5; round++) {
+			await document.add(20_000);
+			await document.splice(0, 0, 5);
+		}
+		const bytes = ((await logged(t)) - before) / 5;
+		assert.ok(bytes > 0 && bytes < 200_000, `${bytes} bytes of log for each round`);
 		await document.checkAfterKill();
 		return `${bytes} bytes`;
 	},

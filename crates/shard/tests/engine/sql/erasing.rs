@@ -1,10 +1,10 @@
 //! No record has a deleted row, so no full backup has one. The free space of plain SQLite is found, too.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use clinch::database::PAGE;
-use clinch::database::erasing::{Survey, wipe};
+use clinch::database::erasing::{Survey, has_lost_data, wipe};
 use clinch_seams::NodeRng;
 
 use super::*;
@@ -34,16 +34,56 @@ fn marks_in(bytes: &[u8]) -> BTreeSet<String> {
 
 const INDEX: &str = "CREATE INDEX texts ON t (b)";
 const MARKS: &str = "SELECT coalesce(group_concat(substr(b, 1, 10)), '') FROM t";
+const ROWS: &str =
+    "SELECT coalesce(group_concat(rowid || ' ' || length(b) || '=' || substr(b, 1, 10)), '') FROM t";
+
+#[test]
+fn sql_row_that_keeps_its_place_and_size_is_no_lost_data() {
+    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("erasing-{}.db", std::process::id()));
+    let leaf_after = |sql: &str| {
+        rusqlite::Connection::open(&file)
+            .unwrap()
+            .execute_batch(sql)
+            .unwrap();
+        let mut leaf = std::fs::read(&file).unwrap().split_off(PAGE);
+        wipe(&mut leaf);
+        leaf
+    };
+    let base = leaf_after("CREATE TABLE t (at); INSERT INTO t VALUES ('10:00'), ('11:00')");
+    for (sql, is_lost) in [
+        ("UPDATE t SET at = '12:34'", false),
+        ("DELETE FROM t WHERE rowid = 2", true),
+        ("INSERT INTO t (rowid, at) VALUES (3, '13:00')", true),
+        ("UPDATE t SET rowid = 2 WHERE rowid = 3", false),
+        ("UPDATE t SET at = '1:00' WHERE rowid = 2", true),
+    ] {
+        assert_eq!(has_lost_data(&base, &leaf_after(sql)), is_lost, "{sql}");
+    }
+    std::fs::remove_file(file).unwrap();
+}
 
 #[tokio::test(start_paused = true)]
 async fn sql_deleted_rows_are_in_no_record() {
     let ((engine, base), rng) = (start(), NodeRng::new(Some(1)));
     write(&base, &[INDEX]).await;
+    // While a row keeps its row id and size, its earlier values may stay.
+    let mut versions = BTreeMap::<String, BTreeSet<String>>::new();
     for round in (0..400).step_by(2) {
         write(&base, &[&change(&rng, round), &change(&rng, round + 1)]).await;
         // The pages of a large turn move to their places afterwards.
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-        let kept = marks_in(value(&base, MARKS).await.as_text().unwrap().as_bytes());
+        let (rows, mut earlier) = (value(&base, ROWS).await, std::mem::take(&mut versions));
+        for (row, mark) in rows
+            .as_text()
+            .unwrap()
+            .split(',')
+            .filter_map(|row| row.split_once('='))
+        {
+            let mut marks = earlier.remove(row).unwrap_or_default();
+            marks.extend(marks_in(mark.as_bytes()));
+            versions.insert(row.to_owned(), marks);
+        }
+        let kept = BTreeSet::from_iter(versions.values().flatten().cloned());
         let records = engine
             .reader()
             .scan(Bound::Unbounded, Bound::Unbounded, usize::MAX, false);
