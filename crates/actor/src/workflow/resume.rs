@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clinch_types::WallMs;
 use serde::Serialize;
@@ -21,6 +22,8 @@ use crate::{Error, Kv, Turn};
 const REPLAYS_MAX: usize = 48;
 /// Names in each list of a [`Plan`].
 const NAMES_MAX: usize = 100;
+/// How long an actor remembers the calls of a step.
+const CALLS_KEPT: Duration = Duration::from_secs(24 * 3600);
 
 const UNDONE: &str = "its steps of `on_failure` have run";
 const FOLLOWED: &str =
@@ -35,6 +38,8 @@ pub(super) struct Plan {
     why_new_run: Option<String>,
     /// The failed operations at which it continues.
     failed: Vec<String>,
+    /// Whether a step that it continues with has begun so long ago that its calls of actors take effect again.
+    may_repeat_calls: bool,
     /// The steps, updates and finished rounds that a new run repeats, and the number of those that are not named.
     repeated: Vec<String>,
     omitted: usize,
@@ -91,7 +96,16 @@ impl<'a> FailedRun<'a> {
         let is_message = |record: &Record| record.kind == Kind::Receive && record.value.is_some();
         let opened = self.last_failures();
         let failed = opened.iter().flatten().take(NAMES_MAX);
+        let runs_again = |path: &str, record: &Record| {
+            record.progress == Progress::Unfinished || opened.iter().flatten().any(|open| *open == path)
+        };
+        let may_repeat_calls = recorded.iter().any(|(path, record)| {
+            record.kind == Kind::Step
+                && record.began.after(CALLS_KEPT) <= self.now
+                && runs_again(path, record)
+        });
         Plan {
+            may_repeat_calls,
             began_ms: self.head.began.0,
             failed: failed.map(|path| shown(path)).collect(),
             why_new_run: opened.err(),
@@ -107,13 +121,8 @@ impl<'a> FailedRun<'a> {
 
     /// The failed operations that nothing has followed, in their order.
     fn last_failures(&self) -> Result<Vec<&str>, String> {
-        let undone = Vec::from_iter(
-            self.history
-                .iter()
-                .filter(|(_, record)| record.kind == Kind::Undo),
-        );
-        // The function may have gone on after a deadline that has undone its own branch.
-        if undone.iter().any(|(path, _)| !self.is_in_expired_deadline(path)) {
+        // Also within a deadline: another branch of a `join` may depend on what was undone.
+        if self.history.iter().any(|(_, record)| record.kind == Kind::Undo) {
             return Err(UNDONE.to_owned());
         }
         let (output, has_undos) = self.replay(&[])?;
@@ -126,12 +135,7 @@ impl<'a> FailedRun<'a> {
             return Ok(Vec::new());
         }
         let mut failed = Vec::from_iter(self.history.iter().filter(|(path, record)| {
-            record.progress == Progress::Failed
-                && !self.is_in_expired_deadline(path)
-                && !self
-                    .history
-                    .paths_from(&format!("{path}{INSIDE}"))
-                    .any(|inner| inner.starts_with(UNDO))
+            record.progress == Progress::Failed && !self.is_in_expired_deadline(path)
         }));
         failed.sort_by_key(|(_, record)| record.position);
         let failed = Vec::from_iter(failed.into_iter().map(|(path, _)| path.as_str()));
@@ -145,10 +149,9 @@ impl<'a> FailedRun<'a> {
                 groups.extend(group.chunks(group.len().div_ceil(2)));
             }
         }
-        match (open.is_empty(), undone.is_empty()) {
-            (false, _) => Ok(open),
-            (true, true) => Err(FOLLOWED.to_owned()),
-            (true, false) => Err(UNDONE.to_owned()),
+        match open.is_empty() {
+            false => Ok(open),
+            true => Err(FOLLOWED.to_owned()),
         }
     }
 

@@ -27,7 +27,7 @@ pub(super) struct Args {
     /// Start a new run of a failed Rust workflow, although it could continue
     #[arg(long)]
     new_run: bool,
-    /// Do not ask before a new run
+    /// Do not ask before steps or calls are repeated
     #[arg(long)]
     yes: bool,
 }
@@ -39,6 +39,7 @@ struct Plan {
     began_ms: u64,
     why_new_run: Option<String>,
     failed: Vec<String>,
+    may_repeat_calls: bool,
     repeated: Vec<String>,
     omitted: usize,
     messages: usize,
@@ -105,6 +106,11 @@ impl Plan {
         say(&visible(&format!(
             "{workflow} continues {place}; finished steps do not run again"
         )));
+        if self.may_repeat_calls {
+            say(
+                "warning: the unfinished step began more than 24 hours ago, so the calls of actors that it has made take effect again",
+            );
+        }
     }
 }
 
@@ -138,8 +144,17 @@ impl Args {
                 false => run.report("retry", false, more),
             };
         }
-        if !repeated.is_empty() && !self.yes && stdin().is_terminal() && stdout().is_terminal() {
-            if !is_confirmed("Start a new run?")? {
+        let question = match new_run {
+            Some(_) => (!repeated.is_empty()).then_some("Start a new run?"),
+            None => plan
+                .as_ref()
+                .filter(|plan| plan.may_repeat_calls)
+                .map(|_| "Continue the run?"),
+        };
+        if let Some(question) =
+            question.filter(|_| !self.yes && stdin().is_terminal() && stdout().is_terminal())
+        {
+            if !is_confirmed(question)? {
                 return Err(Failure::failed("nothing was changed"));
             }
             if Plan::of(&run).await?.0 != plan {

@@ -83,13 +83,12 @@ impl Payer {
     }
 
     #[workflow]
-    async fn late_but_on(w: Flow<Self>) -> Result<()> {
+    async fn late_beside(w: Flow<Self>) -> Result<()> {
         let late = w.deadline("limit", SECOND, async {
             w.on_failure("undo", |s| outside("undo", s.key()));
             w.sleep("long", HOUR).await
         });
-        drop(late.await);
-        pay(&w, "last").await
+        w.join(late, pay(&w, "last").into_future()).await.map(drop)
     }
 
     #[workflow]
@@ -241,14 +240,22 @@ async fn resume_refuses_a_run_that_was_undone_and_retry_starts_a_new_one() {
     );
 
     let (_engine, payer) = start(&["last"]);
-    payer.late_but_on().await.unwrap_err();
-    assert!(payer.late_but_on_run().resume().await.unwrap());
-    payer.late_but_on_run().result().await.unwrap();
+    payer.late_beside().await.unwrap_err();
     assert_eq!(
-        called(),
-        ["undo", "last", "last"],
-        "it had gone on after that undoing"
+        code_of(payer.late_beside_run().resume().await),
+        "workflow.cannot_resume"
     );
+    assert_eq!(called(), ["last", "undo"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn plan_warns_once_the_calls_of_the_failed_step_are_forgotten() {
+    let (engine, payer) = start(&["inner"]);
+    payer.timed(false).await.unwrap_err();
+    for (hours, is_late) in [(23, false), (2, true)] {
+        sleep(hours * HOUR).await;
+        assert_eq!(plan(&engine, &payer, "timed").await["mayRepeatCalls"], is_late);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -47,7 +47,8 @@ function timeline(run) {
  */
 function retryOf(name, plan) {
 	if (!plan) return ["resume"];
-	if (!plan.whyNewRun) return ["resume", `Continue ${name} ${plan.failed.length ? `at ${plan.failed.join(", ")}` : "where it has stopped"}? Finished steps do not run again.`];
+	const late = plan.mayRepeatCalls ? " The unfinished step began more than 24 hours ago, so its calls of actors take effect again." : "";
+	if (!plan.whyNewRun) return ["resume", `Continue ${name} ${plan.failed.length ? `at ${plan.failed.join(", ")}` : "where it has stopped"}? Finished steps do not run again.${late}`];
 	const more = plan.repeated.length + plan.omitted - NAMED_MAX;
 	const steps = plan.repeated.length ? ` These steps run again: ${plan.repeated.slice(0, NAMED_MAX).join(", ")}${more > 0 ? `, and ${more} more` : ""}.` : "";
 	return ["restart", `${name} cannot continue: ${plan.whyNewRun}. Start a new run, with new automatic keys?${steps}`];
