@@ -206,7 +206,18 @@ fn a_scraper_reads_conventional_metrics_with_a_token_that_allows_nothing_else() 
     ] {
         assert_eq!(ask(token, path).0, status, "{token} {path}");
     }
-    let (_, text) = ask("metrics", "/metrics");
+    // A histogram by actor type has no series before the first call.
+    let call = "/gateway/counter/action/increment?rvt-namespace=default&rvt-method=getOrCreate&rvt-runner=default&rvt-key=a";
+    let call = format!("{}{call}", nodes.gateway(1));
+    assert_eq!(
+        curl(&["--oauth2-bearer", "admin", "-d", r#"{"args":[1]}"#, &call]).0,
+        200
+    );
+    let text = wait_until("the call is counted", || {
+        let (_, text) = ask("metrics", "/metrics");
+        text.contains("clinch_actor_call_duration_seconds_bucket")
+            .then_some(text)
+    });
     let types = text
         .lines()
         .filter_map(|line| line.strip_prefix("# TYPE clinch_")?.split_once(' '));
@@ -214,10 +225,9 @@ fn a_scraper_reads_conventional_metrics_with_a_token_that_allows_nothing_else() 
     for (name, kind) in types {
         assert!(text.contains(&format!("# HELP clinch_{name} ")), "{name}");
         assert_eq!(name.ends_with("_total"), kind == "counter", "{name}");
-        assert_eq!(
-            text.contains(&format!("\nclinch_{name}_bucket{{le=\"+Inf\"}} ")),
-            kind == "histogram"
-        );
+        let bucket = format!("clinch_{name}_bucket{{");
+        let is_last_bucket = |line: &str| line.starts_with(&bucket) && line.contains("le=\"+Inf\"} ");
+        assert_eq!(text.lines().any(is_last_bucket), kind == "histogram", "{name}");
         assert!(!name.ends_with("_count") && kind != "summary", "{name}");
     }
     for promised in [

@@ -102,10 +102,14 @@ fn gives_space_back(engine: &str) {
     });
     let (_, listed) = nodes.get(1, "/actors?name=kvStore&limit=100");
     let listed: Value = serde_json::from_str(&listed).unwrap();
-    for actor in listed["actors"].as_array().unwrap() {
-        let url = format!("{gateway}/actors/{}", actor["actor_id"].as_str().unwrap());
-        assert_eq!(curl(&["-X", "DELETE", &url]).0, 200);
-    }
+    let ids = listed["actors"].as_array().unwrap().iter();
+    let ids = Vec::from_iter(ids.map(|actor| actor["actor_id"].as_str().unwrap()));
+    // All at once: a copy that begins before the last few are destroyed keeps their space.
+    let url = format!("{gateway}/actors/{{{}}}", ids.join(","));
+    assert_eq!(
+        curl(&["--parallel", "--parallel-immediate", "-X", "DELETE", &url]).0,
+        200
+    );
     wait_until("the state store is small again", || {
         (1..10 << 20).contains(&stored()).then_some(())
     });

@@ -45,7 +45,7 @@ impl Source {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
     /// For the actor: for its start, and for earlier calls.
-    Queue,
+    Queued,
     /// For the commit of what the code has changed.
     Commit,
 }
@@ -82,7 +82,7 @@ fn record_failure(span: &Span, group: &str, code: &str) {
 /// Adds a wait that has ended to the span of the code that has waited.
 pub fn phase(span: TraceContext, phase: Phase, ended_ago: Duration, took: Duration) {
     let name = match phase {
-        Phase::Queue => "queue",
+        Phase::Queued => "queue",
         Phase::Commit => "commit",
     };
     if let Some(tracer) = TRACER.get().filter(|_| span.is_sampled()) {

@@ -228,7 +228,7 @@ impl Call<'_> {
                     let traced = self.purpose.trace().map(|trace| (trace, Instant::now()));
                     let attempted = self.attempt(at, last, id, deadline).await?;
                     if let (Some((trace, sent)), Ok(_)) = (traced, &attempted) {
-                        phase(trace, Phase::Queue, sent.elapsed(), sent - began);
+                        phase(trace, Phase::Queued, sent.elapsed(), sent - began);
                     }
                     match attempted {
                         Ok(opened) if is_cached => return Ok(Some(opened)),

@@ -33,7 +33,7 @@ impl Phases {
         if let Some((trace, since)) = self.0.lock().get_mut(&id) {
             let waited = std::mem::replace(since, Instant::now()).elapsed();
             if waited >= QUEUE_MIN {
-                phase(*trace, Phase::Queue, Duration::ZERO, waited);
+                phase(*trace, Phase::Queued, Duration::ZERO, waited);
             }
         }
     }

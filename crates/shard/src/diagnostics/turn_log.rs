@@ -156,7 +156,7 @@ impl TurnLog {
         });
         let (caller, own) = (call.and_then(|call| call.trace.as_deref().copied()), begun.span);
         if let Some(own) = own.filter(|_| call.is_some() || !waited.is_zero()) {
-            trace::phase(own, Phase::Queue, begun.at.elapsed(), waited);
+            trace::phase(own, Phase::Queued, begun.at.elapsed(), waited);
         }
         let record = TurnRecord {
             actor: *actor,

@@ -155,7 +155,7 @@ pub fn cannot_wake(cluster: &ClusterStatus) -> Option<Note> {
     }
     Some(Note::new(
         format!("{} cannot wake ({})", counted(count, "actor"), named.join("; ")),
-        "a call of the actor or the log shows the cause. `clinch actors check` finds all whose data do not fit the code",
+        "a call of the actor or the log shows the cause. `actors check` of your Rust program finds all whose data do not fit its code",
     ))
 }
 
