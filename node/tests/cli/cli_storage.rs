@@ -106,10 +106,8 @@ fn gives_space_back(engine: &str) {
     let ids = Vec::from_iter(ids.map(|actor| actor["actor_id"].as_str().unwrap()));
     // All at once: a copy that begins before the last few are destroyed keeps their space.
     let url = format!("{gateway}/actors/{{{}}}", ids.join(","));
-    assert_eq!(
-        curl(&["--parallel", "--parallel-immediate", "-X", "DELETE", &url]).0,
-        200
-    );
+    let (last, earlier) = curl(&["--parallel", "--parallel-immediate", "-X", "DELETE", &url]);
+    assert_eq!((last, earlier.matches("\n200").count() + 1), (200, ids.len()));
     wait_until("the state store is small again", || {
         (1..10 << 20).contains(&stored()).then_some(())
     });

@@ -138,8 +138,11 @@ impl Customer {
             let (bought, agrees) = tokio::join!(self.buy(sale, CALL_MAX), read);
             let mut errors = bought.as_ref().err().into_iter().chain(agrees.as_ref().err());
             // No schedule can be set while the clocks differ too much.
-            let is_refusal =
-                |error: &Error| error.is("storage", "full") || error.is("guard", "service_unavailable");
+            let is_refusal = |error: &Error| {
+                error.is("storage", "full")
+                    || error.is("guard", "service_unavailable")
+                        && error.message().starts_with("no schedule can be set")
+            };
             if matches!(agrees, Ok(false))
                 || errors.any(|error| !error.is_perhaps() && !error.is_retryable() && !is_refusal(error))
             {
