@@ -14,6 +14,7 @@ pub mod database;
 mod define;
 mod error;
 mod handle;
+pub mod patch;
 mod raw_http;
 pub mod stored;
 pub mod trace;

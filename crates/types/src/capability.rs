@@ -64,6 +64,8 @@ pub enum Capability {
     RegionSwitches,
     /// The votes of the control group are spread over zones, even if fewer nodes vote then.
     VotesByZone,
+    /// A changed page of a TypeScript actor is written as a patch.
+    HostedPagePatches,
 }
 
 impl Capability {
@@ -95,7 +97,7 @@ impl Capability {
             | Self::RunnerEviction
             | Self::FastHostedCreation
             | Self::HostedForks => 8,
-            Self::RegionSwitches | Self::VotesByZone => 9,
+            Self::RegionSwitches | Self::VotesByZone | Self::HostedPagePatches => 9,
         }
     }
 

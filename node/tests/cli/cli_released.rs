@@ -10,8 +10,10 @@
 //! all values in sled. `large-values.tar.gz` and `redb.tar.gz` have the formats of these names.
 //!
 //! `runners.tar.gz` has the TypeScript actors of `examples/orders`. `.ci/runners` reads their states with RivetKit. It also opens
+//! `patches.tar.gz` (layout 7, with a large state whose pages are patches) and `typescript-patches.tar.gz` (layout 9, with pages that
+//! are a base and a patch, in the store and in the log).
+//!
 //! `layout-8.tar.gz` has causes: of a paused purchase with a queued approval, and of a schedule.
-//! `patches.tar.gz`: layout 7, with a large state whose pages are patches.
 //! `page-patches.tar.gz`: layout 8, with an SQL database whose pages have patches, in the store and in the log.
 //!
 //! `layout-6.tar.gz` has a state that is a base and patches, an SQL database, and a workflow that waits. `tokens.tar.gz` is the same

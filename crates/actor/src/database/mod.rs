@@ -7,6 +7,7 @@ pub mod erasing;
 mod export;
 mod packing;
 mod pages;
+pub mod patching;
 mod request;
 #[cfg(feature = "sql")]
 mod sql;

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_actor::{Actor, ActorOptions, Any, Args, Ctx, Error, Hook, Input, Kv, Origin, RawHandle, Spec};
-use clinch_types::{code, codec, group, hosted, limit, planted};
+use clinch_types::{Capability, code, codec, group, hosted, limit, planted};
 
 use super::assignment::Assignment;
 use super::from_rust::{self, Finished};
 use super::import::{self, turns};
 use super::keys::Numbered;
 use super::messages::{Adopted, Change, Claimed, Entries, FencedChange, FencedQuery, Found, Query};
+use super::page_entries::PageEntries;
 use super::record::{Outcome, Place, Record};
 use super::snapshot::{Exports, Snapshot};
 use super::supervisor::{self, Changes};
@@ -159,7 +160,13 @@ impl Record {
             FencedQuery::Confirm => answer(&self.database.head()),
             FencedQuery::Pages { head, numbers } => answer(&self.database.read(&kv, head, numbers)?),
             FencedQuery::KvGet(keys) => {
-                let get = |key: Vec<u8>| Ok(kv.get_bytes(&key)?.map(|value| (key, value)));
+                let get = |key: Vec<u8>| {
+                    let value = match PageEntries::of(&key) {
+                        Some(page) => page.read(|key| kv.get_bytes(key))?,
+                        None => kv.get_bytes(&key)?,
+                    };
+                    Ok(value.map(|value| (key, value)))
+                };
                 answer(&entries(keys.into_iter().map(get).filter_map(Result::transpose))?)
             }
             FencedQuery::KvList {
@@ -232,14 +239,21 @@ impl Record {
         let (kv, database) = (c.kv(), &mut self.database);
         match change {
             FencedChange::Commit { head, pages, size } => {
-                return answer(&database.commit(&kv, head, pages, size)?);
+                let may_patch = crate::Runners::of(c)
+                    .is_some_and(|runners| runners.supports(Capability::HostedPagePatches));
+                return answer(&database.commit(&kv, head, pages, size, may_patch)?);
             }
             FencedChange::Stage { head, pages } => database.stage(&kv, head, pages)?,
             FencedChange::Finish { head, size } => return answer(&database.finish(head, size)?),
             FencedChange::Tidy => return database.tidy(&kv).and_then(|()| answer(&database.is_untidy())),
-            FencedChange::KvPut(pairs) => pairs
-                .into_iter()
-                .try_for_each(|(key, value)| kv.put_bytes(key, value))?,
+            FencedChange::KvPut(pairs) => {
+                for (key, value) in pairs {
+                    match PageEntries::of(&key) {
+                        Some(page) => page.put_whole(&kv, value)?,
+                        None => kv.put_bytes(key, value)?,
+                    }
+                }
+            }
             FencedChange::KvDelete(keys) => keys.into_iter().try_for_each(|key| kv.delete(key))?,
             FencedChange::KvDeleteRange(start, end) => return answer(&delete_some(&kv, &start, &end)?),
             FencedChange::SetAlarm(alarm) => self.alarm = alarm,

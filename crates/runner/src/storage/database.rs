@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::keys::{Numbered, number_of};
 use super::messages::{Committed, Pages};
+use super::page_entries::PageEntries;
 use super::{ERRORS, REPLACED};
 use crate::protocol::Page;
 
@@ -78,7 +79,7 @@ impl Database {
         {
             return Ok(Some(page));
         }
-        get(&Numbered::Page.key(number))
+        PageEntries(number).read(get)
     }
 
     /// Whether [`Database::tidy`] must run before the next commit or stage.
@@ -113,7 +114,7 @@ impl Database {
         }
         let mut pages = Vec::new();
         for number in numbers.into_iter().filter(|number| *number <= self.size) {
-            let page = kv.get_bytes(Numbered::Page.key(number))?;
+            let page = PageEntries(number).read(|key| kv.get_bytes(key))?;
             pages.extend(page.map(|page| (number, page.to_vec())));
         }
         let Self { head, size, .. } = *self;
@@ -126,10 +127,14 @@ impl Database {
         head: Option<u64>,
         pages: Vec<Page>,
         size: u32,
+        may_patch: bool,
     ) -> Result<Committed, Error> {
         self.check(head)?;
         for (number, page) in pages.into_iter().filter(|(number, _)| *number <= size) {
-            kv.put_bytes(Numbered::Page.key(number), page)?;
+            match may_patch {
+                true => PageEntries(number).change(kv, page)?,
+                false => PageEntries(number).put_whole(kv, page)?,
+            }
         }
         Ok(self.advance(size))
     }
@@ -169,9 +174,12 @@ impl Database {
         for entry in &entries {
             let number = number_of(&entry.key);
             if counts && number <= self.size {
-                kv.put_bytes(Numbered::Page.key(number), entry.value.clone())?;
+                PageEntries(number).put_whole(kv, entry.value.clone())?;
             }
-            kv.delete(&entry.key)?;
+            match PageEntries::of(&entry.key) {
+                Some(page) => page.delete(kv)?,
+                None => kv.delete(&entry.key)?,
+            }
         }
         if entries.len() < most && std::mem::take(&mut self.stage).is_empty() {
             self.has_shrunk = false;

@@ -3,7 +3,8 @@
 //! | key | value |
 //! |---|---|
 //! | below `FF` | the runner's own KV entries, as they are |
-//! | `FF` `p`, number | a page of SQLite (`page`) |
+//! | `FF` `p`, number | a page of SQLite (`page_entries`) |
+//! | `FF` `c`, number | layout 9: the changes of that page, as a patch |
 //! | `FF` `s`, number | a page of a large commit |
 //! | `FF` `d` | layout 7: the head of the dictionary (`patches`) |
 //! | `FF` `d`, number | layout 7: a page of the dictionary |
@@ -27,6 +28,7 @@ pub(super) const UPGRADED: [u8; 2] = [RUNNER_END, b'u'];
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Numbered {
     Page = b'p' as isize,
+    Patch = b'c' as isize,
     Staged = b's' as isize,
     Input = b'i' as isize,
     Dictionary = b'd' as isize,
@@ -36,6 +38,10 @@ impl Numbered {
     pub(super) fn key(self, number: u32) -> [u8; 6] {
         let [a, b, c, d] = number.to_be_bytes();
         [RUNNER_END, self as u8, a, b, c, d]
+    }
+
+    pub(super) fn has(self, key: &[u8]) -> bool {
+        key == self.key(number_of(key))
     }
 
     /// The first key after those of this kind.

@@ -15,6 +15,7 @@ mod input;
 mod keys;
 mod kv;
 pub(crate) mod messages;
+mod page_entries;
 mod patches;
 mod read_ahead;
 mod record;

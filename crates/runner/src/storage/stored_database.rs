@@ -1,23 +1,22 @@
 //! Reads and replaces the database of a hosted actor outside of its turns.
 //!
-//! Invariant: entries come in the order of their keys, so the dictionary is known before the pages, and a stage comes after them.
+//! Invariant: entries come in the order of their keys, so patches and the dictionary are known before the pages, and a stage comes
+//! after them.
 
 use std::collections::BTreeMap;
 
 use clinch_actor::stored::StoredDatabase;
 
 use super::keys::{DICTIONARY_HEAD, Numbered, number_of};
-use super::{Record, patches};
+use super::{Record, page_entries, patches};
 
 /// See the module.
 #[derive(Default)]
 pub struct HostedDatabase {
     record: Record,
     dictionary: BTreeMap<u32, Vec<u8>>,
-}
-
-fn is_of(kind: Numbered, key: &[u8]) -> bool {
-    key == kind.key(number_of(key))
+    /// The patches of the pages that are still to come.
+    patches: BTreeMap<u32, Vec<u8>>,
 }
 
 impl StoredDatabase for HostedDatabase {
@@ -34,22 +33,30 @@ impl StoredDatabase for HostedDatabase {
 
     fn has(&self, key: &[u8]) -> bool {
         key == DICTIONARY_HEAD
-            || [Numbered::Dictionary, Numbered::Page, Numbered::Staged]
-                .into_iter()
-                .any(|kind| is_of(kind, key))
+            || [
+                Numbered::Patch,
+                Numbered::Dictionary,
+                Numbered::Page,
+                Numbered::Staged,
+            ]
+            .into_iter()
+            .any(|kind| kind.has(key))
     }
 
     fn read_entry(&mut self, key: &[u8], value: &[u8]) -> Result<Option<(u32, Vec<u8>)>, String> {
         let (number, database) = (number_of(key), &self.record.database);
-        if is_of(Numbered::Dictionary, key) {
+        if Numbered::Patch.has(key) {
+            self.patches.insert(number, value.to_vec());
+        }
+        if Numbered::Dictionary.has(key) {
             self.dictionary.insert(number, value.to_vec());
         }
-        let counts =
-            is_of(Numbered::Page, key) || (is_of(Numbered::Staged, key) && database.has_finished_stage());
+        let counts = Numbered::Page.has(key) || (Numbered::Staged.has(key) && database.has_finished_stage());
         if !counts || number > database.size() {
             return Ok(None);
         }
-        let page = patches::restore(number, value, &self.dictionary).map_err(|error| error.to_string())?;
+        let stored = page_entries::joined(value, self.patches.remove(&number).as_deref());
+        let page = patches::restore(number, &stored, &self.dictionary).map_err(|error| error.to_string())?;
         Ok(Some((number, page)))
     }
 

@@ -141,7 +141,7 @@ async function runGroup(group, job) {
 // The longest first.
 const groups = [
 	moves, engine, upgrades, ...imports(opt.all), kills, keys, guides, stops, replacing, up, parts, starts, inspect, trouble, worker, oldServerless,
-	...asOnRivet, rustSdk, regions, patches, erasing, images, bank, dev, find, scoped, tenants, rivetApi, orders, withRust, creation, web, limits,
+	...asOnRivet, rustSdk, regions, ...patches, erasing, images, bank, dev, find, scoped, tenants, rivetApi, orders, withRust, creation, web, limits,
 ];
 const score = new Score();
 if (opt.list) {

@@ -22,6 +22,9 @@ const PAGE_BYTES: i64 = 4096;
 const BOOKKEEPING_MAX: i64 = 16 << 10;
 /// The first byte of the keys under which RivetKit up to 2.2.1 stores the entries of `c.kv`. Later versions keep them in SQL.
 const USER_KV: u8 = 4;
+/// How the keys of a TypeScript actor's pages begin, and those of their patches.
+const HOSTED_PAGE: &[u8] = b"\xffp";
+const HOSTED_PATCH: &[u8] = b"\xffc";
 
 /// Decides whether a shard may store more.
 pub trait Room: Send + Sync {
@@ -94,13 +97,16 @@ impl Growth {
 }
 
 /// Whether a turn puts only small values, and only under RivetKit's own keys that exist. The SQL pages of a TypeScript actor are
-/// compressed KV entries, so they may grow when it wakes or deletes a row.
+/// compressed KV entries, so they may grow when it wakes or deletes a row. A patch counts as a rewrite of its page.
 fn only_rewrites(commit: &Commit, id: ActorId, effects: &Effects) -> io::Result<bool> {
     for (key, value) in &effects.kv {
+        let page = key
+            .strip_prefix(HOSTED_PATCH)
+            .map(|number| [HOSTED_PAGE, number].concat());
         if let Some(value) = value
             && (value.len() as i64 > 2 * PAGE_BYTES
                 || key.first() == Some(&USER_KV)
-                || commit.get(&keys::kv(id, key))?.is_none())
+                || commit.get(&keys::kv(id, page.as_ref().unwrap_or(key)))?.is_none())
         {
             return Ok(false);
         }

@@ -16,7 +16,6 @@ pub(crate) mod kinds;
 mod kinds_tests;
 pub(crate) mod owners;
 pub(crate) mod page_records;
-mod patch;
 pub(crate) mod preload;
 pub(crate) mod provisional;
 pub(crate) mod purges;

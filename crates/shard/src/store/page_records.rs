@@ -1,29 +1,21 @@
 //! A page of SQL in its place: a *base*, and with layout 8 perhaps one patch with all changes since.
 //!
 //! The key of a patch is that of the database's head, and the number of the page. So a wake reads the first patches together with the head.
-//! Its value is the CRC of the packed page (little endian), and the steps that make that page of the packed base.
 //! Invariant: the batch that writes or deletes a base also deletes its patch. No base keeps a deleted row.
 //! Moves, images and exports have only whole pages.
-//! Not here: which pages are valid (`durable::pages`), the steps (`patch`).
+//! Not here: which pages are valid (`durable::pages`), the bytes of a patch (`clinch_actor::database::patching`).
 
 use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
-use clinch_actor::database::erasing::has_lost_data;
-use clinch_actor::database::unpack;
-use clinch_types::{ActorId, limit, planted};
+use clinch_actor::database::patching::{is_worth_it, join, patch_of};
+use clinch_types::{ActorId, planted};
 
 use super::commit::Commit;
 use super::keys::with_id;
 use super::kinds::RecordKind;
-use super::patch::{self, Pieces};
 use super::provisional::Provisional;
-
-/// Longest packed page that is always written whole.
-const WHOLE_MAX: usize = 256;
-/// Most bytes of steps. With them, a patch is still a small value for the store (docs/decisions/063).
-const STEPS_MAX: usize = 480;
 
 /// The records of the page with this number.
 #[derive(Clone, Copy)]
@@ -64,11 +56,8 @@ impl PageRecords {
 
     /// Writes a packed page as a patch if that is short and the page has lost no data, and else whole. Needs layout 8.
     pub(crate) fn change(self, commit: &mut Commit, page: Bytes) -> io::Result<()> {
-        if page.len() > limit!("pages.whole", WHOLE_MAX)
+        if is_worth_it(&page)
             && let Some(base) = commit.get(&self.base_key())?
-            && unpack(&base)
-                .zip(unpack(&page))
-                .is_some_and(|(base, page)| !has_lost_data(&base, &page))
             && let Some(patch) = patch_of(&base, &page)
         {
             commit.put_once(self.patch_key(), patch.into());
@@ -96,20 +85,6 @@ impl PageRecords {
     }
 }
 
-fn patch_of(base: &[u8], page: &[u8]) -> Option<Vec<u8>> {
-    // A page that has shrunk gives its space back.
-    let room = (page.len() + page.len() / 2).checked_sub(base.len())?;
-    let steps = patch::diff(base, page, room.min(page.len() / 2).min(STEPS_MAX))?;
-    Some([&crc32c::crc32c(page).to_le_bytes()[..], &steps].concat())
-}
-
-/// The packed page. `None` if the patch does not fit the base.
-pub(crate) fn join(base: &[u8], patch: &[u8]) -> Option<Vec<u8>> {
-    let (crc, steps) = patch.split_first_chunk()?;
-    let page = Pieces::of(base).patched(steps).ok()?.join();
-    (crc32c::crc32c(&page) == u32::from_le_bytes(*crc)).then_some(page)
-}
-
 /// Joins the patches among these records with their bases. One that does not fit stays, so that its page is still known to be damaged.
 pub(crate) fn join_all(rows: &mut Vec<(Vec<u8>, Vec<u8>)>) {
     let patches = rows.extract_if(.., |(key, _)| {
@@ -125,17 +100,4 @@ pub(crate) fn join_all(rows: &mut Vec<(Vec<u8>, Vec<u8>)>) {
         }
     }
     rows.extend(patches);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn page_patch_keeps_its_bytes_and_fits_only_its_base() {
-        let patch = [0x83, 0x92, 0x06, 0xe3, 0, 8, 1, b'9'];
-        assert_eq!(patch_of(b"12345678", b"123456789").unwrap(), patch);
-        assert_eq!(join(b"12345678", &patch).unwrap(), b"123456789");
-        assert_eq!([join(b"02345678", &patch), join(b"1", &patch)], [None, None]);
-    }
 }

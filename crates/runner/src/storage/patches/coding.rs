@@ -10,8 +10,9 @@ const FORMAT: u8 = 2;
 const PATCH_MAX: usize = 192;
 /// The dictionary is indexed in blocks of this many bytes. Shorter equal runs are not found.
 const BLOCK: usize = 32;
-/// The index takes 1 MiB. A block whose place is taken is left out, so in a large dictionary only longer runs are found.
-const INDEX_BITS: u32 = 18;
+/// The index takes at most 1 MiB. A block whose place is taken is left out, so in a large dictionary only longer runs are found.
+const PLACES_MAX: usize = 1 << 18;
+const PLACES_FOR_PAGE: usize = 16 * PAGE / BLOCK;
 
 pub(super) fn is_patch(stored: &[u8]) -> bool {
     stored.first() == Some(&FORMAT)
@@ -48,10 +49,11 @@ pub(super) struct Dictionary {
 }
 
 impl Dictionary {
-    pub(super) fn new() -> Self {
+    /// An empty one, whose index suits so many pages.
+    pub(super) fn with_room(pages: usize) -> Self {
         Self {
             pages: Vec::new(),
-            index: vec![0; 1 << INDEX_BITS],
+            index: vec![0; (pages.max(1) * PLACES_FOR_PAGE).min(PLACES_MAX)],
         }
     }
 
@@ -63,7 +65,8 @@ impl Dictionary {
     pub(super) fn push(&mut self, page: Vec<u8>) -> Vec<u8> {
         let number = self.pages.len();
         for (at, block) in page.as_chunks().0.iter().enumerate() {
-            let place = &mut self.index[hash(block)];
+            let place = place_of(block, self.index.len());
+            let place = &mut self.index[place];
             if *place == 0 {
                 *place = (number * PAGE + at * BLOCK + 1) as u32;
             }
@@ -85,7 +88,7 @@ impl Dictionary {
         while let Some(block) = page[at..].first_chunk()
             && at < end_of(&copies) + PAGE / 4
         {
-            let found = (self.index[hash(block)] as usize)
+            let found = (self.index[place_of(block, self.index.len())] as usize)
                 .checked_sub(1)
                 .and_then(|position| {
                     let (number, from) = (position / PAGE, position % PAGE);
@@ -119,11 +122,12 @@ fn equal<'a>(one: impl Iterator<Item = &'a u8>, two: impl Iterator<Item = &'a u8
     one.zip(two).take_while(|(one, two)| one == two).count()
 }
 
-fn hash(block: &[u8; BLOCK]) -> usize {
+fn place_of(block: &[u8; BLOCK], places: usize) -> usize {
     let mix = |sum: u64, word: &[u8; 8]| {
         (sum.rotate_left(23) ^ u64::from_le_bytes(*word)).wrapping_mul(0x9E37_79B9_7F4A_7C15)
     };
-    (block.as_chunks().0.iter().fold(0, mix) >> (64 - INDEX_BITS)) as usize
+    let hash = block.as_chunks().0.iter().fold(0, mix) >> 32;
+    ((hash * places as u64) >> 32) as usize
 }
 
 fn write_step(patch: &mut Vec<u8>, added: &[u8], [number, start, len]: [usize; 3]) {
@@ -164,7 +168,7 @@ mod tests {
         ];
         for text in texts {
             let old = (0..4000).map(text).collect::<String>().into_bytes();
-            let mut dictionary = Dictionary::new();
+            let mut dictionary = Dictionary::with_room(old.len() / PAGE);
             old.chunks_exact(PAGE)
                 .for_each(|page| drop(dictionary.push(page.to_vec())));
             for shift in [5, 40, 1001, 4090] {

@@ -5,7 +5,7 @@
 //! may have a deleted row.
 //! Invariant: before a patch is written, the dictionary has its pages and the [`Head`] names its page. Before the dictionary is deleted,
 //! no patch is left. No step here changes what a reader sees, so a generation may end after any of them.
-//! Not here: commits (`sqlite`), for which a patch is a page like any other.
+//! Not here: commits (`sqlite`), for which a patch is a page like any other, and changes within one page (`page_entries`).
 
 mod coding;
 
@@ -23,7 +23,7 @@ use super::messages::FencedChange;
 use crate::protocol::{KvPair, Page};
 
 /// A commit with fewer pages of large values is stored as it is.
-const PAGES_MIN: usize = 4;
+const PAGES_MIN: usize = 2;
 /// Most pages in a dictionary, and most pages that may be patches.
 const DICTIONARY_MAX: usize = 4096;
 const PATCHED_MAX: usize = 16_384;
@@ -211,7 +211,7 @@ impl Patches {
         self.skipped = 0;
         let (mut stored, mut dictionary) = (
             self.get(Numbered::Dictionary, (0..head.pages).collect()).await?,
-            Dictionary::new(),
+            Dictionary::with_room(head.pages as usize + pages),
         );
         for number in 0..head.pages {
             dictionary.push(
@@ -333,7 +333,7 @@ pub(super) fn restore(
 ) -> Result<Vec<u8>, StoreError> {
     let page =
         unpack(stored).or_else(|| coding::apply(stored, |number| Some(dictionary.get(&(number as u32))?)));
-    page.ok_or_else(|| StoreError::Refused(format!("page {number} is not in a known format")))
+    page.ok_or_else(|| StoreError::Refused(format!("page {number} is damaged, or not in a known format")))
 }
 
 fn damaged() -> StoreError {

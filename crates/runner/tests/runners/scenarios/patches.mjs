@@ -1,4 +1,4 @@
-// Large states, whose pages are stored as patches.
+// Pages that are stored as patches: of a dictionary for large states, and with layout 9 of their own earlier version.
 import { execFileSync } from "node:child_process";
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
@@ -34,11 +34,18 @@ async function documentOf(t) {
 
 const logged = async (t) => Number(/^storage_log_batch_bytes_sum (\S+)/m.exec(await t.cluster.gateway.must("GET", "/metrics"))[1]);
 
-async function start(cluster) {
-	mkdirSync(join(cluster.dir, "cluster"));
-	execFileSync("tar", ["-xzf", join(process.env.REPOSITORY, "node/tests/released/patches.tar.gz"), "-C", join(cluster.dir, "cluster")]);
-	await cluster.dev();
+/** The bytes of log for each of 40 changes. */
+async function loggedFor(t, change) {
+	const before = await logged(t);
+	for (let round = 0; round < 40; round++) await change(round);
+	return Math.round(((await logged(t)) - before) / 40);
 }
+
+const startFrom = (file) => async (cluster) => {
+	mkdirSync(join(cluster.dir, "cluster"));
+	execFileSync("tar", ["-xzf", join(process.env.REPOSITORY, "node/tests/released", file), "-C", join(cluster.dir, "cluster")]);
+	await cluster.dev();
+};
 
 const scenarios = {
 	async "a stored state with patches opens whole, and can be changed"(t) {
@@ -58,6 +65,13 @@ const scenarios = {
 		assert.ok(bytes > 0 && bytes < 50_000, `${bytes} bytes of log for each change`);
 		await document.checkAfterKill();
 		return `${bytes} bytes`;
+	},
+
+	async "layout 7 gets no patches of single pages"(t) {
+		const document = await documentOf(t);
+		await document.splice(0, 0, 3000);
+		const bytes = await loggedFor(t, () => document.splice(100, 1, 1));
+		assert.ok(bytes > 2500, `${bytes} bytes of log for each change`);
 	},
 
 	async "new rows in the pages that a state has freed leave its dictionary"(t) {
@@ -90,4 +104,77 @@ const scenarios = {
 	},
 };
 
-export default { name: "patches", start, scenarios };
+const ofPages = {
+	async "stored patches open whole, in the store and in the log"(t) {
+		await t.runner(1, { actors: "patches" });
+		const text = spliced(spliced("", 0, 0, 3000, 1), 100, 5, 5, 2);
+		const copies = [3, 4, 5].map((seed) => digest(spliced("", 0, 0, 300, seed)));
+		for (const key of ["stored", "logged"]) {
+			await t.cluster.gateway.call("document", key, "splice", 200, 5, 5, 6);
+			assert.equal(await t.cluster.gateway.call("document", key, "check"), { text: digest(spliced(text, 200, 5, 5, 6)), copies, integrity: "ok" });
+		}
+	},
+
+	async "small changes of a state log little"(t) {
+		const document = await documentOf(t);
+		await document.splice(0, 0, 3000);
+		const change = await loggedFor(t, () => document.splice(100, 1, 1));
+		await document.checkAfterKill();
+		await document.splice(0, 0, 8500);
+		const append = await loggedFor(t, () => document.splice(Infinity, 0, 5));
+		await document.checkAfterKill();
+		const text = `${change} bytes for a change in 3 KB, ${append} for an append to 12 KB`;
+		assert.ok(change > 0 && change < 830 && append < 6600, text);
+		return text;
+	},
+
+	async "an insert logs little, and all readers see random changes"(t) {
+		const [{ cluster }, key, model] = [t, unique(), new Map()];
+		await cluster.untilRunners(0);
+		let runner = await t.runner(1, { actors: "engine" });
+		const sql = (...statement) => cluster.gateway.call("books", key, "sql", ...statement);
+		await sql("WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 600) INSERT INTO items SELECT printf('%012x', i * 173961102589771 % (1 << 48)) FROM n");
+		const bytes = await loggedFor(t, (round) => sql("INSERT INTO items VALUES (?)", digest(String(round)).slice(0, 12)));
+		assert.ok(bytes > 0 && bytes < 2300, `${bytes} bytes of log for each insert`);
+
+		let seed = 0;
+		const below = (end) => parseInt(digest(String(++seed)).slice(0, 8), 16) % end;
+		const select = "SELECT id, body FROM notes ORDER BY id";
+		const rows = () => [...model].sort(([one], [two]) => one - two).map(([id, body]) => ({ id, body }));
+		await sql("CREATE TABLE notes (id INTEGER PRIMARY KEY, body TEXT)");
+		const readers = [
+			() => runner.process.end("SIGKILL").then(async () => (runner = await t.runner(1, { actors: "engine" }))),
+			async () => assert.ok((await cluster.command("actors", "sql", "books", key, "--json", select)).includes(rows().at(-1).body), "the last row"),
+			() => cluster.command("actors", "sql", "books", key, "--erase-deleted"),
+			async () => {
+				const image = join(cluster.dir, `${key}.image`);
+				await cluster.command("actors", "export", "books", key, "--to", image);
+				await cluster.command("actors", "import", image, "--replace", "--run-pending-work");
+			},
+		];
+		for (const read of readers) {
+			for (let step = 0; step < 50; step++) {
+				const [id, kind] = [below(30), below(20)];
+				if (kind < 3) {
+					await sql("DELETE FROM notes WHERE id = ?", id);
+					model.delete(id);
+				} else if (kind === 3) {
+					await sql("VACUUM");
+				} else {
+					const length = kind < 12 && model.has(id) ? model.get(id).length : [20, 60, 200, 5000, 12_000][below(kind < 18 ? 3 : 5)];
+					model.set(id, spliced("", 0, 0, length, ++seed));
+					await sql("INSERT INTO notes VALUES (?, ?) ON CONFLICT DO UPDATE SET body = excluded.body", id, model.get(id));
+				}
+			}
+			await read();
+			assert.equal(await until("the actor", () => sql(select)), rows());
+			assert.equal(await sql("PRAGMA integrity_check"), [{ integrity_check: "ok" }]);
+		}
+		return `${bytes} bytes`;
+	},
+};
+
+export default [
+	{ name: "patches", start: startFrom("patches.tar.gz"), scenarios },
+	{ name: "page-patches", start: startFrom("typescript-patches.tar.gz"), scenarios: ofPages },
+];

@@ -11,6 +11,7 @@ use std::io;
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
+use clinch_actor::database::patching;
 use clinch_storage::ScratchMap;
 use clinch_types::{ActorId, Slot, Version, WallMs, codec, hosted};
 
@@ -23,7 +24,6 @@ use crate::split::slots::Given;
 use crate::store::keyed::{self, KeyedRecord};
 use crate::store::keys::{self, ActorRecord};
 use crate::store::kinds::{OnImage, RecordKind};
-use crate::store::page_records;
 use crate::store::states::{self, Head};
 
 /// The first byte of a key in the map. Each comment names the rest of the key, and then the value. A *source* is the number of a shard,
@@ -399,7 +399,7 @@ impl Rows<'_> {
             .map
             .get(&[&self.prefixes[0], RecordKind::PageHead.prefix(), &key[1..]].concat())?
         {
-            Some(patch) => page_records::join(&base, &patch),
+            Some(patch) => patching::join(&base, &patch),
             None => Some(base).filter(|page| !page.is_empty()),
         };
         Ok((

@@ -14,12 +14,12 @@ use std::io;
 use std::ops::Bound;
 
 use bytes::Bytes;
+use clinch_actor::patch::{self, Pieces};
 use clinch_types::{ActorId, Version};
 
 pub(crate) use self::head::{Body, Head, Patches};
 pub(crate) use self::patched::{Patched, is_large};
 use super::keys;
-use super::patch::{self, Pieces};
 use super::provisional::Provisional;
 
 /// A state as it is stored.

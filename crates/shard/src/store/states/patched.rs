@@ -4,12 +4,12 @@
 //! Not here: the head's place in the batch (`shard::state`).
 
 use bytes::Bytes;
+use clinch_actor::patch::{self, Pieces};
 use clinch_types::{ActorId, limit, planted};
 
 use super::{Body, Patches, StateError};
 use crate::store::commit::Commit;
 use crate::store::keys;
-use crate::store::patch::{self, Pieces};
 
 /// Longest state that is stored whole.
 const WHOLE_MAX: usize = 2 << 10;

@@ -1,11 +1,11 @@
 //! Patches turn any encoding into any other, are short for the usual changes, and keep their bytes.
 
 use bytes::Bytes;
+use clinch_actor::patch::{Misfit, Pieces, diff};
 use clinch_types::Version;
 use clinch_types::codec::CodecError;
 use proptest::prelude::*;
 
-use super::patch::{Misfit, Pieces, diff};
 use super::{Body, Head, Patches, try_patches};
 
 /// The encoding of a list of messages that look alike, with a count before it.

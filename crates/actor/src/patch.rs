@@ -5,7 +5,7 @@
 //!
 //! Invariant: steps only go forward, so a result is never longer than the old encoding and the patch together. Finding a patch takes
 //! time in proportion to the length of the encodings.
-//! Not here: which patches are stored (`states`, `page_records`).
+//! Not here: which patches are stored (`database::patching`, and `store::states` in `clinch-shard`).
 
 use memchr::memmem;
 
@@ -19,10 +19,10 @@ const BLOCK: usize = 256;
 
 /// The bytes are no patch of this encoding.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Misfit;
+pub struct Misfit;
 
 /// The patch that turns `old` into `new`. `None` if it would be longer than `max`.
-pub(super) fn diff(old: &[u8], new: &[u8], max: usize) -> Option<Vec<u8>> {
+pub fn diff(old: &[u8], new: &[u8], max: usize) -> Option<Vec<u8>> {
     let mut writer = Writer {
         new,
         max,
@@ -141,15 +141,19 @@ fn equal_end(one: &[u8], two: &[u8]) -> usize {
 }
 
 /// An encoding as pieces of a base and of patches. Applying a patch copies no bytes.
-pub(super) struct Pieces<'a>(Vec<&'a [u8]>);
+pub struct Pieces<'a>(Vec<&'a [u8]>);
 
 impl<'a> Pieces<'a> {
-    pub(super) fn of(base: &'a [u8]) -> Self {
+    /// An encoding without patches.
+    pub fn of(base: &'a [u8]) -> Self {
         Self(vec![base])
     }
 
     /// The encoding after a patch.
-    pub(super) fn patched(self, mut patch: &'a [u8]) -> Result<Self, Misfit> {
+    ///
+    /// # Errors
+    /// When the patch is cut off, or reads beyond the end.
+    pub fn patched(self, mut patch: &'a [u8]) -> Result<Self, Misfit> {
         let mut out = Vec::with_capacity(self.0.len() + 4);
         let (mut old, mut piece) = (self.0.into_iter(), &[][..]);
         while !patch.is_empty() {
@@ -170,7 +174,7 @@ impl<'a> Pieces<'a> {
     }
 
     /// Whether the pieces are these bytes.
-    pub(super) fn is(&self, bytes: &[u8]) -> bool {
+    pub fn is(&self, bytes: &[u8]) -> bool {
         let rest = self
             .0
             .iter()
@@ -178,7 +182,8 @@ impl<'a> Pieces<'a> {
         rest.is_some_and(<[u8]>::is_empty)
     }
 
-    pub(super) fn join(&self) -> Vec<u8> {
+    /// The encoding.
+    pub fn join(&self) -> Vec<u8> {
         self.0.concat()
     }
 }
