@@ -432,6 +432,7 @@ fn planted_bugs_of_runners_are_found() {
         ("runner-old-stage", "torn", Durable, kills),
         ("runner-read-while-folding", "torn", Durable, folds),
         ("runner-early-commit-reply", "forgotten", Durable, folds),
+        ("runner-patch-not-read", "forgotten", Durable, kills),
         ("runner-no-last-save", "stale", Plain, redials),
         ("runner-no-confirm", "stale", Durable, cuts),
         ("runner-no-fence", "stale", Durable, cuts),

@@ -26,6 +26,8 @@ pub(crate) const DAEMON: &str = "daemon";
 pub(crate) const HASTY: &str = "hasty";
 pub(crate) const SLOW: &str = "slow";
 const PAGE: usize = 4096;
+/// The bytes at the end of a page that never change. With them, a page is long enough for patches.
+const CONSTANT: usize = 512;
 /// Time without a request after which an actor asks to sleep.
 const IDLE: Duration = Duration::from_millis(1500);
 /// Time between a reminder and its alarm, in ms. It ends during a slow stop.
@@ -390,7 +392,7 @@ impl Actor {
         if let Some(Some(page)) = pages.first() {
             self.due = In(page).u64();
             self.applied
-                .extend((0..(PAGE - 8) * 8).filter(|bit| page[8 + bit / 8] >> (bit % 8) & 1 == 1));
+                .extend((0..(PAGE - 8 - CONSTANT) * 8).filter(|bit| page[8 + bit / 8] >> (bit % 8) & 1 == 1));
         }
         if saved.is_some_and(|saved| !saved.is_subset(&self.applied)) {
             self.runner.report(format!(
@@ -416,10 +418,11 @@ impl Actor {
         Some(())
     }
 
-    /// Every second commit is staged, one page at a time.
+    /// Every third commit is staged, one page at a time. The next one writes bases, and the last one may write patches.
     async fn write(&self) -> Option<()> {
         let mut page = vec![0; PAGE];
         page[..8].copy_from_slice(&self.due.to_le_bytes());
+        page[PAGE - CONSTANT..].fill(1);
         self.applied
             .iter()
             .for_each(|bit| page[8 + bit / 8] |= 1 << (bit % 8));
@@ -430,7 +433,7 @@ impl Actor {
         );
         let (size, now) = (3_u32.to_le_bytes(), 0_u64.to_le_bytes());
         let request = |tag, number| wire::sqlite(tag, number, &self.id);
-        if self.head.is_multiple_of(2) {
+        if self.head % 3 != 1 {
             let commit = |number| request(8, number).pages(&[1, 2, 3], &page).raw(size).raw(now);
             runner
                 .ask(|number| commit(number).some(generation).some(self.head))

@@ -115,11 +115,20 @@ mod tests {
     use clinch_types::WallMs;
 
     use super::*;
+    use crate::directory::{Directory, List};
     use crate::storage::SocketId;
 
-    /// Whether a runner on node 2 wins against one on the owner's node with 100 actors, after this change.
-    fn wins(change: impl Fn(&mut RunnerInfo)) -> bool {
-        let near = RunnerInfo {
+    const WANTED: Wanted<'_> = Wanted {
+        namespace: "default",
+        pool: "default",
+        name: "counter",
+        owner: NodeId(1),
+        region: RegionId(0),
+        only_in: None,
+    };
+
+    fn near() -> RunnerInfo {
+        RunnerInfo {
             socket: SocketId(1),
             key: "a".into(),
             namespace: "default".into(),
@@ -134,21 +143,18 @@ mod tests {
             connected: WallMs(0),
             actors: 100,
             status: RunnerStatus::Ready,
-        };
+        }
+    }
+
+    /// Whether a runner on node 2 wins against one on the owner's node with 100 actors, after this change.
+    fn wins(change: impl Fn(&mut RunnerInfo)) -> bool {
+        let near = near();
         let mut other = RunnerInfo {
             node: NodeId(2),
             ..near.clone()
         };
         change(&mut other);
-        let wanted = Wanted {
-            namespace: "default",
-            pool: "default",
-            name: "counter",
-            owner: NodeId(1),
-            region: RegionId(0),
-            only_in: None,
-        };
-        wanted.best([other, near].iter_mut()).unwrap().node == NodeId(2)
+        WANTED.best([other, near].iter_mut()).unwrap().node == NodeId(2)
     }
 
     #[test]
@@ -160,6 +166,31 @@ mod tests {
             |other| (other.version, other.status) = (2, RunnerStatus::Reserve)
         ));
         assert!(!wins(|other| (other.version, other.region) = (2, RegionId(1))));
+    }
+
+    #[test]
+    fn new_actors_stay_near_until_a_list_shows_that_the_other_runner_has_far_fewer() {
+        let directory = Directory::new(NodeId(1), 0);
+        directory.publish(vec![near()]);
+        let hear = |number| {
+            let runners = vec![RunnerInfo {
+                node: NodeId(2),
+                ..near()
+            }];
+            directory.learn(
+                NodeId(2),
+                List {
+                    start: 0,
+                    number,
+                    runners,
+                },
+            );
+        };
+        let chosen = || directory.choose_for_new(&WANTED, |runner| runner.node);
+        hear(1);
+        assert!((0..100).all(|_| chosen() == Some(NodeId(1))));
+        hear(2);
+        assert!((0..50).all(|_| chosen() == Some(NodeId(2))));
     }
 
     #[test]

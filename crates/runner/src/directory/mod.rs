@@ -227,6 +227,24 @@ impl Directory {
         Some(read(runner))
     }
 
+    /// As [`Directory::choose`], for an actor that this node creates. Keys are spread evenly, so each other node creates about as many
+    /// for its own runners. Those count until its next list: otherwise this node's runners would seem to be the only ones that fill up.
+    pub(crate) fn choose_for_new<T>(
+        &self,
+        wanted: &Wanted<'_>,
+        read: impl FnOnce(&RunnerInfo) -> T,
+    ) -> Option<T> {
+        let (node, chosen) = self.choose(wanted, |runner| (runner.node, read(runner)))?;
+        if node == self.node {
+            let mut lists = self.lists.lock();
+            let others = lists.iter_mut().filter(|(other, _)| **other != node);
+            for runner in others.filter_map(|(_, (_, list))| wanted.best(list.runners.iter_mut())) {
+                runner.actors = runner.actors.saturating_add(1);
+            }
+        }
+        Some(chosen)
+    }
+
     /// Waits for a runner that can start the actor.
     pub(crate) async fn until_ready(&self, actor: &HostedActor, pool: &str, region: Option<RegionId>) {
         let mut changes = self.changes();

@@ -7,6 +7,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use clinch_types::ActorId;
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use tokio::sync::oneshot;
@@ -134,18 +135,27 @@ pub(super) async fn spread(socket: &Socket) -> Infallible {
     }
 }
 
-/// Moves up to `count` actors, first those without clients.
+/// Moves up to `count` actors: first those without clients, and of each kind first those whose storage is on another node.
 async fn move_some(socket: &Socket, mut count: usize) {
+    let (router, node) = (&socket.runners.router, socket.runners.node);
+    let (routes, homes) = router.maps();
+    let is_far = |id: &ActorId| {
+        homes
+            .shard_of_id(&routes, *id)
+            .and_then(|shard| router.owner(shard))
+            != Some(node)
+    };
     for with_clients in [false, true] {
-        let mut actors = Vec::from_iter(socket.state.lock().actors.values().cloned());
+        let mut actors = Vec::from_iter(socket.state.lock().actors.clone());
         // An actor may come back, if its storage is on this node.
         let first = socket.runners.rng.u128() as usize % actors.len().max(1);
         actors.rotate_left(first);
+        actors.sort_by_cached_key(|(id, _)| is_far(id));
         while count > 0 && !actors.is_empty() {
             let asked = actors
                 .split_off(actors.len().saturating_sub(count))
                 .into_iter()
-                .map(|actor| {
+                .map(|(_, actor)| {
                     let (stays, answer) = oneshot::channel();
                     actor.give(Work::Spread { with_clients, stays });
                     answer

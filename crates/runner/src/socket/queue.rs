@@ -2,6 +2,7 @@
 //!
 //! Invariant: output is released only after everything before it is committed, and after a confirmation that began when the output was
 //! there. So a generation that was replaced answers nothing, not even a read. After the first failure nothing is stored or released.
+//! For a whole response, a commit that began during its request is such a confirmation ([`is_confirmed_by`]).
 //! The only write that is confirmed before its commit is a copy of the inspector's token (docs/decisions/130).
 
 use std::time::Duration;
@@ -24,6 +25,9 @@ use crate::tunnel::{Down, Downlink, Share};
 const BATCH_WAIT: Duration = Duration::from_secs(25);
 /// The longest token that joins a commit. RivetKit's has 43 bytes.
 const TOKEN_MAX: usize = 256;
+
+/// For how long after its beginning a commit confirms responses.
+const COMMIT_CONFIRMS: Duration = Duration::from_millis(250);
 
 /// A message for a gateway.
 pub(super) type Held = (Downlink, Down, Share);
@@ -55,6 +59,8 @@ pub(super) struct Queue<'a> {
     pub(super) phases: &'a Phases,
     /// When the last request that may have committed began and ended.
     pub(super) last_commit: Option<(Instant, Instant)>,
+    /// When the last commit of a durable runner began that the storage actor has accepted.
+    pub(super) accepted: Option<Instant>,
 }
 
 impl Queue<'_> {
@@ -120,7 +126,9 @@ impl Queue<'_> {
 
     async fn release(&self, held: Vec<Held>) {
         let asked = Instant::now();
-        let confirmed = match planted!("runner-no-confirm") {
+        let is_confirmed = self.failure.get().is_none()
+            && self.accepted.is_some_and(|commit| is_confirmed_by(commit, &held));
+        let confirmed = match is_confirmed || planted!("runner-no-confirm") {
             true => Ok(0),
             false => attempt(self.failure, self.store.confirm()).await,
         };
@@ -163,6 +171,9 @@ impl Queue<'_> {
         self.check_layout();
         let began = (!matches!(op, SqliteOp::GetPages { .. })).then(Instant::now);
         let answer = attempt(self.failure, self.sqlite.run(op)).await;
+        if matches!(answer, Ok(SqliteAnswer::Committed { .. })) && self.socket.info.is_durable {
+            self.accepted = began;
+        }
         self.last_commit = began.map(|began| (began, Instant::now())).or(self.last_commit);
         self.answer(request, answer).await;
     }
@@ -216,6 +227,15 @@ impl Queue<'_> {
     }
 }
 
+/// Whether a commit that began at this time confirms these outputs. It shows that the generation was the current one during each
+/// request that had arrived before it. A durable runner answers with the state of its last commit, so such a response is not stale.
+fn is_confirmed_by(commit: Instant, held: &[Held]) -> bool {
+    let is_covered = |(downlink, down, _): &Held| {
+        matches!(down, Down::Response(head) if !head.has_chunks) && downlink.opened() < commit
+    };
+    !held.is_empty() && commit.elapsed() < COMMIT_CONFIRMS && held.iter().all(is_covered)
+}
+
 /// Runs a request unless an earlier one has ended the generation.
 async fn attempt<T>(
     failure: &SetOnce<StoreError>,
@@ -229,4 +249,34 @@ async fn attempt<T>(
             drop(failure.set(error.clone()));
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::ResponseHead;
+
+    fn response(has_chunks: bool) -> Held {
+        let head = ResponseHead {
+            status: 200,
+            headers: Vec::new(),
+            body: Vec::new(),
+            has_chunks,
+        };
+        (Downlink::unread(1), Down::Response(head), None)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_confirms_only_whole_responses_to_earlier_requests_and_not_for_long() {
+        let [first, second, streamed] = [false, false, true].map(response);
+        let other = (Downlink::unread(1), Down::Done, None);
+        tokio::time::advance(Duration::from_millis(1)).await;
+        let (commit, first) = (Instant::now(), [first]);
+        assert!(is_confirmed_by(commit, &first));
+        for held in [vec![], vec![streamed], vec![other], vec![second, response(false)]] {
+            assert!(!is_confirmed_by(commit, &held));
+        }
+        tokio::time::advance(COMMIT_CONFIRMS).await;
+        assert!(!is_confirmed_by(commit, &first));
+    }
 }

@@ -42,7 +42,7 @@ impl Assignment {
         };
         let chosen = runners
             .directory
-            .choose(&wanted, |runner| (runner.place(), runner.knows_forks()));
+            .choose_for_new(&wanted, |runner| (runner.place(), runner.knows_forks()));
         if let Some((place, knows_forks)) = chosen
             && record.claim(0, place, c.now())
         {

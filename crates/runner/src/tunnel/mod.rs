@@ -14,6 +14,7 @@ use bincode::{Decode, Encode};
 use clinch_types::keyed::CallKey;
 use clinch_types::{ActorId, CallError, NodeId};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::time::Instant;
 
 use self::link::Link;
 pub(crate) use self::link::Links;
@@ -156,6 +157,7 @@ struct DownlinkInner {
     /// The node of the gateway.
     gateway: NodeId,
     to: DownTo,
+    opened: Instant,
     has_ended: AtomicBool,
 }
 
@@ -171,6 +173,7 @@ impl Downlink {
             id,
             gateway,
             to,
+            opened: Instant::now(),
             has_ended,
         }))
     }
@@ -191,6 +194,11 @@ impl Downlink {
 
     pub(crate) fn gateway(&self) -> NodeId {
         self.0.gateway
+    }
+
+    /// When it has reached this node.
+    pub(crate) fn opened(&self) -> Instant {
+        self.0.opened
     }
 
     pub(crate) fn send(&self, down: Down) {

@@ -188,6 +188,9 @@ impl Control {
     /// Reads the applied state and publishes it if it is new.
     fn refresh(&self) {
         let marked = |state: Option<ClusterState>| {
+            // Each heartbeat comes here, and marking reads files. The known state has its marks.
+            let known = self.state().map(|known| known.version);
+            let state = state.filter(|state| Some(state.version) > known);
             state
                 .iter()
                 .try_for_each(|state| mark_layout(&self.inner.storage, state))?;
@@ -434,6 +437,7 @@ impl Control {
                 kinds::JOIN => control.serve_join(inbound).await,
                 kinds::LOAD => control.serve_load(inbound),
                 kinds::SIZES => control.serve_sizes(inbound),
+                kinds::STORED => control.serve_stored(inbound),
                 kind => {
                     let text = format!("no control service for kind {kind}");
                     inbound.refuse(Refusal::new(RefusalCode::UnknownKind, text));

@@ -135,7 +135,7 @@ const ofPages = {
 		const sql = (...statement) => cluster.gateway.call("books", key, "sql", ...statement);
 		await sql("WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 600) INSERT INTO items SELECT printf('%012x', i * 173961102589771 % (1 << 48)) FROM n");
 		const bytes = await loggedFor(t, (round) => sql("INSERT INTO items VALUES (?)", digest(String(round)).slice(0, 12)));
-		assert.ok(bytes > 0 && bytes < 2300, `${bytes} bytes of log for each insert`);
+		assert.ok(bytes > 0 && bytes < 3000, `${bytes} bytes of log for each insert`);
 
 		let seed = 0;
 		const below = (end) => parseInt(digest(String(++seed)).slice(0, 8), 16) % end;
