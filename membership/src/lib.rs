@@ -16,6 +16,7 @@ mod format;
 mod given_up;
 mod imports;
 mod invariants;
+pub mod joins;
 mod layout;
 mod leaders;
 pub mod limits;

@@ -11,12 +11,13 @@ use std::time::{Duration, Instant};
 use clinch_types::{NodeId, ShardId};
 
 use crate::command::Desired;
+use crate::joins::Joins;
 use crate::limits::CAPACITY_MAX;
 use crate::node::NodeRecord;
-use crate::regions::{in_block, local};
+use crate::regions::{first_of, in_block, local};
 use crate::state::ClusterState;
 
-/// Load of the busiest node below which nothing is swapped, in thousandths of a core.
+/// Load of the busiest node below which nothing is swapped and a split for a node may wait, in thousandths of a core.
 const IDLE: u64 = 100;
 /// Load from which a shard counts as too busy for one core, in thousandths of a core.
 const HOT: u32 = 600;
@@ -166,6 +167,19 @@ impl Loads {
             .map(|(shard, _)| *shard)
             .filter(|shard| may_split(*shard))
             .max_by_key(|shard| self.busy(*shard))
+    }
+
+    /// The shard to split because a node owns none, while an owner in its region is busy. `None` until replicas and leaderships have moved.
+    pub fn split_for_node(&self, state: &ClusterState) -> Option<ShardId> {
+        let has_busy_owner = |shard: &ShardId| {
+            let mut near = self
+                .shards
+                .keys()
+                .filter(|other| first_of(**other) == first_of(*shard));
+            near.any(|other| self.busy(*other) >= IDLE)
+        };
+        let mut shards = Joins(state).splits().into_iter().map(|split| split.shard);
+        shards.find(has_busy_owner).filter(|_| !is_changing(state))
     }
 
     fn busy(&self, shard: ShardId) -> u64 {

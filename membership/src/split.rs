@@ -6,13 +6,11 @@
 //! calls.
 //! Not here: copying the data (`node`), choosing the shard to split.
 
-use std::cmp::Reverse;
-
 use clinch_types::{ShardId, Slot, WallMs};
 
 use crate::command::Rejected;
 use crate::limits;
-use crate::regions::{first_of, in_block, is_initial};
+use crate::regions::{first_of, is_initial};
 use crate::state::{ClusterState, SPLIT_NOTE, ShardPlacement, TokenKind, TokenRecord};
 
 /// The split under way.
@@ -60,31 +58,6 @@ impl ClusterState {
     pub fn leaving_slots(&self, shard: ShardId) -> Vec<Slot> {
         let slots: Vec<Slot> = self.slots_in(shard).collect();
         slots[slots.len().div_ceil(2)..].to_vec()
-    }
-
-    /// The shard to split next, so that each node can own one: the one with most slots. `None` if there are enough, if the user
-    /// has chosen their number, or while replicas move.
-    pub fn shard_for_more_nodes(&self) -> Option<ShardId> {
-        if crate::Switches(self).under_way().is_some() {
-            return None;
-        }
-        if self.has_regions() {
-            let mut regions = self
-                .each_region()
-                .filter(|region| region.id != self.region || !self.keeps_shard_count());
-            return regions.find_map(|region| {
-                let shard = self.part(region.id).shard_for_more_nodes()?;
-                Some(in_block(region.block, shard)).filter(|_| self.split().is_none())
-            });
-        }
-        let is_settled = |at: &ShardPlacement| at.actual == at.desired;
-        let are_enough = self.keeps_shard_count() || self.shards.len() >= self.placeable().count();
-        if self.split().is_some() || are_enough || !self.shards.values().all(is_settled) {
-            return None;
-        }
-        let slots = |shard: &ShardId| self.slots.iter().filter(|at| *at == shard).count();
-        let shards = self.shards.keys().copied();
-        shards.max_by_key(|shard| (slots(shard), Reverse(*shard)))
     }
 
     /// Whether a new group on the desired nodes of this shard could have a majority.

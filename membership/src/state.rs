@@ -310,7 +310,8 @@ impl ClusterState {
         }
         let mut input = self.placement_input();
         input.replicas = replicas;
-        let placed = placement::place(&input);
+        let mut placed = placement::place(&input);
+        crate::joins::prefer_new_nodes(input, &mut placed);
         self.shards
             .iter()
             .filter_map(|(&shard, at)| {

@@ -1,7 +1,10 @@
 //! Splitting a shard, as the cluster state sees it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
+use clinch_membership::joins::Joins;
+use clinch_membership::load::{Loads, ShardLoad};
 use clinch_membership::{ClusterState, Command, NodeRecord, NodeState, Settings};
 use clinch_types::{ClusterId, Incarnation, NodeId, RegionId, ShardId, Slot, WallMs};
 
@@ -130,17 +133,80 @@ fn begin_and_finish(state: &ClusterState) -> ClusterState {
 fn the_largest_shard_is_split_until_each_node_can_own_one() {
     let mut state = formed(1);
     for expected in [0, 0] {
-        let shard = state.shard_for_more_nodes().unwrap();
+        let shard = Joins(&state).splits()[0].shard;
         assert_eq!(shard, ShardId(expected));
         let begun = begin(&state, shard.0).unwrap();
-        assert_eq!(begun.shard_for_more_nodes(), None, "one at a time");
+        assert_eq!(Joins(&begun).splits(), [], "one at a time");
         let to = begun.split().unwrap().to.0;
         let done = finish(&begun, to).unwrap();
-        assert_eq!(done.shard_for_more_nodes(), None, "its group has not formed");
+        assert_eq!(Joins(&done).splits(), [], "its group has not formed");
         state = form(done);
     }
     assert_eq!(state.shards.len(), 3);
-    assert_eq!(state.shard_for_more_nodes(), None);
+    assert_eq!(Joins(&state).splits(), []);
+}
+
+fn joined(state: ClusterState, nodes: impl IntoIterator<Item = u64>) -> ClusterState {
+    let joins = nodes.into_iter().map(|id| Command::Join { record: record(id) });
+    joins.fold(state, |state, join| state.apply(join).unwrap())
+}
+
+/// Carries out the splits that cannot wait, and then the moves.
+fn settled(mut state: ClusterState) -> ClusterState {
+    while let Some(split) = Joins(&state).splits().into_iter().find(|split| !split.may_wait) {
+        let begun = begin(&state, split.shard.0).unwrap();
+        state = form(finish(&begun, begun.split().unwrap().to.0).unwrap());
+    }
+    let (base, shards) = (state.version, state.repairs(&BTreeSet::new()));
+    form(state.apply(Command::SetDesired { base, shards }).unwrap())
+}
+
+#[test]
+fn large_shards_leave_one_earlier_node_without_a_shard_of_its_own() {
+    let mut stepwise = formed(3);
+    for nodes in 4..=12 {
+        stepwise = settled(joined(stepwise, [nodes]));
+        let at_once = settled(joined(formed(3), 4..=nodes));
+        for (state, first_new) in [(&stepwise, nodes), (&at_once, 4)] {
+            let owners: BTreeSet<u64> = state.shards.values().map(|at| at.leader.0).collect();
+            assert_eq!([state.shards.len(), owners.len()], [nodes as usize - 1; 2]);
+            assert!(
+                (first_new..=nodes).all(|node| owners.contains(&node)),
+                "{owners:?}"
+            );
+            assert!((1..=nodes).all(|node| state.shards_on(NodeId(node)).next().is_some()));
+            assert!(state.rebalanced().is_empty() && state.leaders_due().is_empty());
+        }
+    }
+}
+
+#[test]
+fn split_does_not_wait_if_no_replica_could_move_without_it() {
+    let may_wait = |state: &ClusterState| Joins(state).splits()[0].may_wait;
+    assert!(!may_wait(&formed(2)), "each node has all data");
+    let mut state = joined(formed(3), [4]);
+    assert!(may_wait(&state));
+    state.settings.replicas = 1;
+    assert!(!may_wait(&state));
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "any instant serves")]
+fn split_that_waits_is_due_when_replicas_have_moved_and_an_owner_is_busy() {
+    let due = |state: &ClusterState, busy: u32| {
+        let mut loads = Loads::new(Duration::from_secs(60));
+        let (shard, now) = (ShardId(2), Instant::now());
+        let owner = state.shards[&shard].leader;
+        loads.measured(now, BTreeMap::from([(shard, ShardLoad { owner, busy })]));
+        loads.split_for_node(state)
+    };
+    let state = joined(formed(3), [4]);
+    assert_eq!(due(&state, 500), None);
+    let state = settled(state);
+    assert_eq!((due(&state, 99), due(&state, 100)), (None, Some(ShardId(0))));
+    let state = settled(form(begin_and_finish(&state)));
+    let owners: BTreeSet<NodeId> = state.shards.values().map(|at| at.leader).collect();
+    assert_eq!((owners.len(), due(&state, 500)), (4, None));
 }
 
 /// Nodes of earlier releases keep the split under way as a token that they do not know.

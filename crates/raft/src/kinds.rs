@@ -5,7 +5,7 @@ pub const FIRST: u8 = 32;
 
 /// Whether a number lies among those that nodes use.
 pub fn is_used(kind: u8) -> bool {
-    (FIRST..=SWITCH).contains(&kind) && ![44, 46, 76, 80, 83, 84, 87].contains(&kind)
+    (FIRST..=STORED).contains(&kind) && ![44, 46, 76, 80, 83, 84, 87].contains(&kind)
 }
 
 /// Append entries to a log. Heartbeats are appends without entries.
@@ -92,6 +92,8 @@ pub const CAN_LAYOUT_8: u8 = 88;
 pub const CAN_LAYOUT_9: u8 = 89;
 /// A step of a namespace's change of regions, in the owner of a shard.
 pub const SWITCH: u8 = 90;
+/// Ask how many bytes of a shard the node has in its state store. Releases before 0.1.3 refuse this kind.
+pub const STORED: u8 = 91;
 /// Ask for the clock, the disk and the links of the node. Releases before 0.1.1 refuse this kind. From 0.1.3 on, the body is the
 /// cluster id, little-endian.
 pub const HEALTH: u8 = 78;

@@ -108,6 +108,9 @@ pub(crate) fn reorder(writes: &mut [KeyWrite]) {
     writes.rotate_right(KEPT_BY_SPLIT.min(writes.len()));
 }
 
+/// Bytes after which one step of a deletion ends. It reads the values, and checkpoints wait for it.
+const DELETED_BYTES: usize = 1 << 20;
+
 /// Deletes some of a group's keys. Returns whether none is left.
 pub(crate) fn delete_some<S: StateStore + ?Sized>(store: &S, group: GroupId) -> io::Result<bool> {
     // The applied index is the first key. Without it, a partly deleted state cannot be taken for a complete one.
@@ -115,8 +118,10 @@ pub(crate) fn delete_some<S: StateStore + ?Sized>(store: &S, group: GroupId) -> 
         keys::group_range(group),
         limit!("snapshot.batch_keys", BATCH_KEYS),
     );
-    let found = store.scan(keys::as_slice(&low), keys::as_slice(&high), most, false)?;
-    let is_done = found.len() < most;
+    let range = (keys::as_slice(&low), keys::as_slice(&high));
+    let found = store.scan_bytes(range, most, DELETED_BYTES, false)?;
+    let bytes: usize = found.iter().map(|(key, value)| key.len() + value.len()).sum();
+    let is_done = found.len() < most && bytes < DELETED_BYTES;
     store.apply(found.into_iter().map(|(key, _)| (key, None)).collect())?;
     Ok(is_done)
 }

@@ -41,7 +41,7 @@ const LIMITS: [Limit; 4] = [
         name: "ClusterState",
         keyword: "impl",
         folder: "membership/src",
-        methods: 154,
+        methods: 153,
         instead: "put the method on the part of the state that it reads, or on a type that borrows the state",
     },
 ];

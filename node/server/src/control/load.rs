@@ -76,6 +76,14 @@ impl Control {
             }
             return;
         }
+        if let Some(shard) = memory.loads.split_for_node(state) {
+            match self.split(shard).await {
+                Ok(()) => {
+                    return crate::info!(%shard, "a shard is split, because an owner is busy and another node owns none");
+                }
+                Err(error) => crate::debug!(%error, "no shard is split yet"),
+            }
+        }
         let Some(shards) = memory.loads.swap_due(now, state) else {
             return;
         };

@@ -5,15 +5,20 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use clinch_membership::joins::Joins;
 use clinch_membership::size::ShardSize;
 use clinch_membership::{ClusterState, Command};
 use clinch_raft::{kinds, respond};
 use clinch_transport::{Class, Inbound, Refusal, RefusalCode};
-use clinch_types::{NodeId, ShardId, codec};
+use clinch_types::{NodeId, ShardId, codec, limit};
 
 use super::load::REQUESTS;
 use super::{ATTEMPT, CHANGE_MAX, Control, ControlError};
 use crate::config::tuning::ClusterTuning;
+use crate::driver::group_of;
+
+/// Bytes from which a shard is not split for a single node, as long as no owner is busy.
+const LARGE: usize = 16 << 20;
 
 impl Control {
     /// Begins to split a shard, if every node of the cluster can take part. Returns when the cluster has recorded it.
@@ -81,7 +86,7 @@ impl Control {
             let Some(state) = self.state().filter(|_| self.group().raft.is_leader()) else {
                 continue;
             };
-            let (shard, reason) = match state.shard_for_more_nodes() {
+            let (shard, reason) = match self.shard_for_more_nodes(&state).await {
                 Some(shard) => (shard, "there are more nodes than shards"),
                 None => match state.shard_too_large(&self.ask_for_sizes(&state, limit).await, limit) {
                     Some(shard) => (shard, "it has more data than `cluster.split-above-mib` allows"),
@@ -92,6 +97,47 @@ impl Control {
                 Ok(()) => crate::info!(%shard, reason, "a shard is split"),
                 Err(error) => crate::debug!(%error, "no shard is split yet"),
             }
+        }
+    }
+
+    /// The shard to split so that a further node can own one, unless that split is costly and may wait.
+    async fn shard_for_more_nodes(&self, state: &ClusterState) -> Option<ShardId> {
+        let large = limit!("split.large_bytes", LARGE) as u64;
+        for split in Joins(state).splits() {
+            if !split.may_wait || self.ask_for_stored(state, split.shard).await < large {
+                return Some(split.shard);
+            }
+        }
+        None
+    }
+
+    /// The bytes of a shard, without reading it. Nodes of earlier releases name none.
+    async fn ask_for_stored(&self, state: &ClusterState, shard: ShardId) -> u64 {
+        let replicas = state.shards.get(&shard).into_iter().flat_map(|at| &at.actual);
+        let answers = replicas.map(async |&node| {
+            if node == self.inner.node {
+                return Ok(self.stored(shard));
+            }
+            let body = codec::encode(&shard)?.into();
+            anyhow::Ok(codec::decode(&self.forward(node, kinds::STORED, body).await?)?)
+        });
+        let answers = futures_util::future::join_all(answers).await;
+        answers.into_iter().flatten().max().unwrap_or(0)
+    }
+
+    /// Answers the control leader, which names a shard.
+    pub(super) fn serve_stored(&self, inbound: Inbound) {
+        match codec::decode::<ShardId>(&inbound.body) {
+            Ok(shard) => respond(inbound, &self.stored(shard)),
+            Err(error) => inbound.refuse(Refusal::new(RefusalCode::Invalid, error.to_string())),
+        }
+    }
+
+    fn stored(&self, shard: ShardId) -> u64 {
+        let (storage, group) = (&self.inner.storage, group_of(shard));
+        match storage.has_state(group).then(|| storage.group(group)) {
+            Some(Ok((_, _, reader))) => reader.stored_bytes(),
+            Some(Err(_)) | None => 0,
         }
     }
 

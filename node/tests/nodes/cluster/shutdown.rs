@@ -70,7 +70,7 @@ async fn start() -> TestCluster {
     cluster
 }
 
-fn target(name: &str, key: &str) -> Target {
+pub(super) fn target(name: &str, key: &str) -> Target {
     Target::Key {
         namespace: "default".into(),
         name: name.into(),

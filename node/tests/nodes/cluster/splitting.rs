@@ -7,6 +7,7 @@ use clinch_engine_tests::actors::alarm::{Alarm, fired};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::shutdown::target;
 use crate::common::load::Load;
 use crate::common::{Counter, HttpRequest, TestCluster, eventually, fetch};
 
@@ -143,6 +144,39 @@ async fn a_shard_with_more_data_than_the_limit_is_split_by_itself() {
     .await;
     for number in 0..shelves {
         let shelf = handle.get::<Shelf>(number.to_string());
+        assert_eq!(shelf.filled().await.unwrap(), bytes);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fourth_node_comes_to_own_actors_without_the_split_of_a_large_shard() {
+    let bytes = 6 << 20;
+    let mut cluster = TestCluster::prepare(4, registry());
+    let first = &mut cluster.configs[0].cluster;
+    (first.expect_nodes, first.shards) = (3, 0);
+    for index in 0..3 {
+        cluster.start_node(index).await;
+    }
+    cluster.ready().await;
+    // Shard 0 would be split.
+    let is_in_first = |key: &String| matches!(cluster.owner(0, &target("shelf", key)), Some((0, _)));
+    let keys = (0..1000).map(|number| number.to_string());
+    let keys: Vec<String> = keys.filter(is_in_first).take(3).collect();
+    for key in &keys {
+        let shelf = cluster.node(0).cluster().get::<Shelf>(key.clone());
+        shelf.fill(bytes).await.unwrap();
+    }
+    cluster.start_node(3).await;
+    eventually("node 4 owns a shard", || async {
+        cluster.seen(0, 4)["owned"] == 1
+    })
+    .await;
+    assert_eq!(
+        cluster.node(0).status()["shards"].as_array().map(Vec::len),
+        Some(3)
+    );
+    for key in keys {
+        let shelf = cluster.node(3).cluster().get::<Shelf>(key);
         assert_eq!(shelf.filled().await.unwrap(), bytes);
     }
 }
