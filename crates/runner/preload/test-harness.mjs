@@ -88,7 +88,7 @@ export async function connectRunner(options, env) {
   const ended = runner.ended.then(() =>
     assert.fail(`The runner ended: ${runner.lines.join("\n")}`),
   );
-  const connected = Promise.race([once(relay, "engine speaks"), ended]);
+  const connected = Promise.race([once(relay, "runner admitted"), ended]);
   await limited(connected, PROCESS_MS, () => `the runner did not connect: ${runner.lines}`);
   return runner;
 }

@@ -120,8 +120,9 @@ export class Relay extends EventEmitter {
           const at = [...this.withOlderNode].some((actor) => message.includes(actor)) ? message.indexOf("x-clinch-marked") : -1;
           if (at >= 0) message.write("y", at);
           runner.send(message);
-          this.emit("engine speaks");
         });
+        // Only once: a late message to a runner that was killed says nothing about its successor.
+        engine.once("message", () => this.emit("runner admitted"));
         runner.on("message", (/** @type {Buffer} */ message) => this.#fromRunner(message, runner, engine));
         runner.on("error", () => {});
         runner.on("close", () => engine.terminate());
