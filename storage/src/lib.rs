@@ -38,6 +38,7 @@ pub mod wire;
 pub use batch::{Batch, BatchBuilder, BatchError, Mutation, Mutations, Write};
 pub use condition::{DiskCondition, Space, Volume};
 pub use digest::Digest;
+pub use digest::verification::Verification;
 pub use disk::{Disk, DiskFile, FileDisk};
 #[cfg(any(test, feature = "test-util"))]
 pub use disk::{SimCounts, SimDisk, SimFaults};

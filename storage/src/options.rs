@@ -30,6 +30,8 @@ pub struct StorageOptions {
     pub waiting_bytes_max: u64,
     /// Whether the state store is read and compared with its digests when it is opened. Default: true.
     pub verify: bool,
+    /// Whether, after an orderly stop, a large store is verified while its groups are open. See [`crate::Verification`]. Default: false.
+    pub verify_later: bool,
     /// Lets a repair of the log give up entries that no peer can replace. This key and value are first stored in the metadata of the
     /// node, and must keep it from serving until it is recovered. Default: `None`.
     pub lose_log_with: Option<(&'static str, Vec<u8>)>,
@@ -61,6 +63,7 @@ impl Default for StorageOptions {
             checkpoint_keys: 2048,
             waiting_bytes_max: 128 << 20,
             verify: true,
+            verify_later: false,
             lose_log_with: None,
             driver: Driver::Thread,
         }

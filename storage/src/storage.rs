@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use crate::blocking::blocking;
 use crate::condition::{DiskCondition, Space};
+use crate::digest::verification::{Later, Verification};
 use crate::digest::{Digest, GroupDigest, startup};
 use crate::disk::{Disk, HeldDisk};
 use crate::error::Poison;
@@ -59,6 +60,7 @@ pub(crate) struct Core {
     pub(crate) regions_mark: RegionsMark,
     pub(crate) stores_digests: Arc<AtomicBool>,
     pub(crate) condition: Arc<DiskCondition>,
+    pub(crate) verification: Verification,
     numbers: AtomicU64,
 }
 
@@ -122,7 +124,7 @@ impl Core {
             }
             Some(_) | None => {}
         }
-        let cell = Arc::new(Cell::new(
+        let mut cell = Cell::new(
             group,
             self.options.driver,
             Arc::clone(&self.store),
@@ -133,7 +135,9 @@ impl Core {
                 GroupDigest::new(Arc::clone(&self.stores_digests), digest, stored_digest.is_some()),
             ),
             lost,
-        ));
+        );
+        cell.verification = self.verification.clone();
+        let cell = Arc::new(cell);
         cells.insert(group, Arc::clone(&cell));
         Ok(cell)
     }
@@ -162,7 +166,7 @@ impl Core {
 
 impl Storage {
     /// Opens the storage on a disk: recovers the log, finishes interrupted installs of snapshots, and finds the groups.
-    /// It reads the whole log and the whole store. With [`crate::Driver::Task`] it must be called inside a runtime.
+    /// It reads the whole log, and the whole store unless that is left for [`Verification`]. With [`crate::Driver::Task`] it must be called inside a runtime.
     ///
     /// # Errors
     /// See [`OpenError`].
@@ -207,14 +211,23 @@ impl Storage {
             regions_mark: RegionsMark::new(layout),
             stores_digests: Arc::new(stores_digests.into()),
             condition,
+            verification: Verification::new(false),
             numbers: AtomicU64::new(0),
             released,
         });
-        let verified = core.options.verify.then(|| startup::verify(&core));
+        let storage = Self { core };
+        let core = &storage.core;
+        let is_log_sound = sound.lock().is_empty() && !storage.has_lost_log();
+        let later =
+            Later::decide(core, is_log_sound).map_err(OpenError::io("read how the last run ended"))?;
+        let verified = match &later {
+            Some((_, control)) => Some(Ok([(GroupId::CONTROL, *control)].into())),
+            None => core.options.verify.then(|| startup::verify(core)),
+        };
         let mut digests = verified
             .transpose()
             .map_err(OpenError::io("verify the state store"))?;
-        for group in snapshot::recover(&core)? {
+        for group in snapshot::recover(core)? {
             if let Some(digests) = &mut digests {
                 let installed = startup::read_group(&*core.store, group)
                     .map_err(OpenError::io("verify an installed snapshot"))?;
@@ -234,7 +247,13 @@ impl Storage {
             .and_then(|cell| core.drop_replaced_entries(&cell))
             .map_err(OpenError::io(format!("read the state of group {group}")))?;
         }
-        Ok(Self { core })
+        match later {
+            Some((later, _)) => later
+                .spawn(Arc::clone(core))
+                .map_err(OpenError::io("start to verify the state store"))?,
+            None => core.verification.end(Ok(())),
+        }
+        Ok(storage)
     }
 
     pub(crate) fn core(&self) -> &Arc<Core> {
@@ -393,6 +412,7 @@ impl Storage {
 
     /// Deletes the state of a group. Returns the last entry that it contained.
     async fn delete_state(&self, group: GroupId) -> io::Result<Option<LogId>> {
+        self.core.verification.passed().await?;
         let cell = self.core.cell(group)?;
         let applied = loop {
             let idle = cell.idle.notified();
@@ -464,6 +484,9 @@ impl Storage {
     /// When the state store fails. The storage is then poisoned.
     pub fn shrink_blocking(&self, time: Duration) -> io::Result<()> {
         self.core.poison.check()?;
+        if !self.core.verification.has_passed() {
+            return Ok(());
+        }
         let shrunk = self.core.store.shrink(time);
         shrunk.map_err(|error| self.core.poison.set(format!("state store: {error}")))
     }
@@ -610,12 +633,12 @@ impl Storage {
         state.copying.push_back((after, until));
     }
 
-    /// Runs [`StateStore::check_files`], unless the disk is nearly full. Blocks.
+    /// Runs [`StateStore::check_files`], unless the disk is nearly full or the store is not verified yet. Blocks.
     ///
     /// # Errors
     /// When the files are damaged. The storage is then poisoned.
     pub fn check_files(&self) -> io::Result<()> {
-        if self.core.condition.space() > Space::Ample {
+        if self.core.condition.space() > Space::Ample || !self.core.verification.has_passed() {
             return Ok(());
         }
         let checked = self.core.blocking(|| self.core.store.check_files());
@@ -677,6 +700,7 @@ impl Storage {
     /// afterwards, or a copy that reads the log. A snapshot whose log was purged must be sent again. `None` when nothing may be purged.
     pub fn purge_target(&self, group: GroupId) -> Option<u64> {
         let cell = self.core.cells.lock().get(&group).cloned()?;
+        self.core.verification.has_passed().then_some(())?;
         let (is_full, presses, now) = (self.log_is_full(), self.log_presses(), Instant::now());
         let limit = {
             let state = cell.state.read();

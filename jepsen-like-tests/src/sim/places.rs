@@ -72,7 +72,7 @@ pub(super) const SELDOM: [&str; 16] = [
 ];
 
 /// Every place in the product.
-pub(super) const ALL: [&str; 64] = [
+pub(super) const ALL: [&str; 66] = [
     "append.disk_full",
     "append.log_full",
     "checkpoint.after_write",
@@ -137,6 +137,8 @@ pub(super) const ALL: [&str; 64] = [
     "split.quiet",
     "turn.effects_written",
     "turn.state_written",
+    "verification.deferred",
+    "verification.failed",
 ];
 
 /// The place with this name.

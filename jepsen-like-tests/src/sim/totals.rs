@@ -9,7 +9,7 @@ use super::{Fault, Summary};
 type Figure = fn(&Summary) -> f64;
 
 /// Rare conditions that many seeds must reach: places in the code, and counters of the nemesis.
-const CONDITIONS: [&str; 18] = [
+const CONDITIONS: [&str; 19] = [
     "append.disk_full",
     "append.log_full",
     "charge-repeated",
@@ -27,6 +27,7 @@ const CONDITIONS: [&str; 18] = [
     "send-failed",
     "send-restored",
     "two-damaged",
+    "verification.deferred",
     "workflow-continued",
 ];
 /// Each needs one hit for so many seeds: 100 in 300.

@@ -6,6 +6,7 @@ mod clocks;
 mod faults;
 mod laws;
 mod site;
+mod verifying;
 
 use std::time::Duration;
 

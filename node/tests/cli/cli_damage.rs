@@ -2,7 +2,7 @@
 //! `CLINCH_DAMAGE_SEED` draws other places.
 
 use std::ops::Bound;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clinch_storage::{FileDisk, FileStore, StateStore as _};
 use clinch_test_support::DiskImage;
@@ -202,6 +202,21 @@ fn g1_damage_is_repaired_with_redb() {
     survives_damage("redb");
 }
 
+/// Deletes the entry `7-1` of an actor from the store of a stopped node.
+fn lose_record_in(data: &Path) {
+    let disk = FileDisk::open(data).unwrap();
+    let store = FileStore::open(&disk, 1 << 20).unwrap();
+    let all = store
+        .scan(Bound::Unbounded, Bound::Unbounded, usize::MAX, false)
+        .unwrap();
+    let (key, _) = all
+        .into_iter()
+        .find(|(key, _)| key.get(5) == Some(&b'V') && key.ends_with(b"7-1"))
+        .unwrap();
+    store.apply(vec![(key, None)]).unwrap();
+    store.flush().unwrap();
+}
+
 #[test]
 fn g1_missing_record_is_found_by_the_digest_and_without_one_by_verify() {
     let mut cluster = Cluster::start("auto");
@@ -215,17 +230,7 @@ fn g1_missing_record_is_found_by_the_digest_and_without_one_by_verify() {
             });
         }
         cluster.kill(3);
-        let disk = FileDisk::open(&data).unwrap();
-        let store = FileStore::open(&disk, 1 << 20).unwrap();
-        let all = store
-            .scan(Bound::Unbounded, Bound::Unbounded, usize::MAX, false)
-            .unwrap();
-        let (key, _) = all
-            .into_iter()
-            .find(|(key, _)| key.get(5) == Some(&b'V') && key.ends_with(b"7-1"))
-            .unwrap();
-        store.apply(vec![(key, None)]).unwrap();
-        store.flush().unwrap();
+        lose_record_in(&data);
     };
     lose_record(&mut cluster, 6);
     cluster.restart(3, "");
@@ -248,6 +253,35 @@ fn g1_missing_record_is_found_by_the_digest_and_without_one_by_verify() {
         .or_else(|_| std::fs::remove_file(data.join("state.redb")))
         .unwrap();
     cluster.restart(3, "");
+    cluster.check();
+}
+
+#[test]
+#[ignore = "a soak: writes 200 MB"]
+fn g1_damage_after_an_orderly_stop_is_repaired_within_the_same_start() {
+    let mut cluster = Cluster::start("auto");
+    // A store of 64 MiB is verified later.
+    let (value, data) = ("x".repeat(60_000), cluster.data(3));
+    for round in 0..95 {
+        let answers = cluster.call_all("putBatch", &json!([[format!("large-{round}"), value]]));
+        assert_eq!(answers.matches("output").count(), ACTORS, "{answers}");
+    }
+    let live = cluster.write(PARTS + 2);
+    wait_until("the values are stored", || {
+        (DiskImage::read(&data, false).count(&live) >= ACTORS * ENTRIES).then_some(())
+    });
+    for is_damaged in [false, true] {
+        cluster.running[2].signal(libc::SIGINT);
+        assert_eq!(cluster.running[2].wait(), Some(0));
+        if is_damaged {
+            lose_record_in(&data);
+        }
+        cluster.running[2] = cluster.nodes.start(3, &cluster.settings);
+        cluster.nodes.wait_for(3, "/ready?replicas=all", 200, "");
+        let log = cluster.running[2].stderr();
+        assert_eq!(log.contains("starts again, to repair"), is_damaged, "{log}");
+        assert_eq!(cluster.delete_damaged(3), is_damaged);
+    }
     cluster.check();
 }
 

@@ -20,7 +20,7 @@ impl Storage {
         let cell = self.core.cell(group)?;
         let stored = {
             let mut state = cell.state.write();
-            cell.check(&state)?;
+            cell.check_verified(&state)?;
             let known = state.flushed.index().max(state.flushed.fuzzy_end)..=state.applied.index();
             // The phase keeps checkpoints away, and so the log keeps its entries.
             if !known.contains(&Some(index)) || !cell.enter(&mut state, Phase::Checkpointing) {

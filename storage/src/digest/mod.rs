@@ -6,6 +6,7 @@
 
 mod at_index;
 pub(crate) mod startup;
+pub(crate) mod verification;
 
 use std::collections::BTreeMap;
 use std::io;

@@ -39,7 +39,7 @@ pub(crate) fn verify(core: &Core) -> io::Result<BTreeMap<GroupId, Digest>> {
     let mut groups: BTreeSet<GroupId> = core.log.groups().into_iter().collect();
     let mut is_damaged = add_stored_groups(store, &mut groups).is_err() || store.is_damaged();
     let mut sound = BTreeMap::new();
-    for (group, found) in read_groups(core, groups) {
+    for (group, found) in read_groups(core, groups, &|| true) {
         match found {
             Ok(found) => drop(sound.insert(group, found)),
             Err(error) => {
@@ -68,12 +68,17 @@ pub(crate) fn verify(core: &Core) -> io::Result<BTreeMap<GroupId, Digest>> {
     Ok(digests)
 }
 
-fn read_groups(core: &Core, groups: BTreeSet<GroupId>) -> BTreeMap<GroupId, io::Result<Sound>> {
+/// Reads groups side by side, for as long as the result `is_wanted`.
+pub(super) fn read_groups(
+    core: &Core,
+    groups: BTreeSet<GroupId>,
+    is_wanted: &(dyn Fn() -> bool + Sync),
+) -> BTreeMap<GroupId, io::Result<Sound>> {
     let threads = groups.len().min(THREADS);
     let (left, found) = (Mutex::new(groups), Mutex::new(BTreeMap::new()));
     let read = || {
         for group in std::iter::from_fn(|| left.lock().pop_first()) {
-            let result = read_group(&*core.store, group);
+            let result = read_while(&*core.store, group, is_wanted);
             found.lock().insert(group, result);
         }
     };
@@ -86,6 +91,10 @@ fn read_groups(core: &Core, groups: BTreeSet<GroupId>) -> BTreeMap<GroupId, io::
 
 /// Reads all records of a group. Any error counts as damage.
 pub(crate) fn read_group(store: &dyn StateStore, group: GroupId) -> io::Result<Sound> {
+    read_while(store, group, &|| true)
+}
+
+fn read_while(store: &dyn StateStore, group: GroupId, is_wanted: &dyn Fn() -> bool) -> io::Result<Sound> {
     let applied = store.get(&keys::applied(group))?;
     let applied = applied
         .map(|bytes| Applied::decode_with(&bytes))
@@ -94,6 +103,9 @@ pub(crate) fn read_group(store: &dyn StateStore, group: GroupId) -> io::Result<S
     let (mut start, end) = keys::data_range(group, Bound::Unbounded, Bound::Unbounded);
     let (mut digest, mut last, mut logged) = (Digest::default(), Bytes::new(), Instant::now());
     loop {
+        if !is_wanted() {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
         let page = read_page(store, (&start, &end), PAGE_PAIRS)?;
         if page.is_empty() {
             break;

@@ -23,7 +23,7 @@ use super::waiting::Waiting;
 use crate::digest::GroupDigest;
 use crate::error::Poison;
 use crate::store::{StateStore, is_empty_range};
-use crate::{Driver, GroupId};
+use crate::{Driver, GroupId, Verification};
 
 /// Pairs requested from the store at once, initially and at most. The initial number is small because values may be
 /// large.
@@ -73,6 +73,8 @@ pub(crate) struct Cell {
     pub(crate) driver: Driver,
     pub(crate) store: Arc<dyn StateStore>,
     pub(crate) digest: GroupDigest,
+    /// That of the whole store.
+    pub(crate) verification: Verification,
     pub(crate) reads: Reads,
     pub(crate) poison: Poison,
     /// Shared by all groups.
@@ -116,6 +118,7 @@ impl Cell {
             driver,
             store,
             digest,
+            verification: Verification::new(true),
             reads: Reads::default(),
             poison,
             waiting,
@@ -144,9 +147,15 @@ impl Cell {
         )))
     }
 
+    /// Returns an error if the stored records must not be read.
+    pub(crate) fn check_verified(&self, state: &State) -> io::Result<()> {
+        self.check(state)?;
+        self.verification.check(self.group)
+    }
+
     /// Returns an error if the state must not be served.
     pub(crate) fn check_ready(&self, state: &State) -> io::Result<()> {
-        self.check(state)?;
+        self.check_verified(state)?;
         if state.applied.is_whole() {
             return Ok(());
         }

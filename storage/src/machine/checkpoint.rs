@@ -30,10 +30,13 @@ pub(crate) struct Written {
     credit: u64,
 }
 
-/// Writes the waiting keys to the store, `keys_max` per call. `None` when nothing waits, or another operation on the
-/// group is running.
+/// Writes the waiting keys to the store, `keys_max` per call. `None` when nothing waits, another operation on the
+/// group is running, or the store is not verified yet.
 pub(crate) fn write(cell: &Arc<Cell>, keys_max: usize, disk: &DiskCondition) -> io::Result<Option<Written>> {
     cell.poison.check()?;
+    if !cell.verification.has_passed() {
+        return Ok(None);
+    }
     let lacks_digest = cell.digest.is_missing();
     let (generation, old, applied) = {
         let mut state = cell.state.write();

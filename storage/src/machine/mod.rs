@@ -178,6 +178,7 @@ impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let cell = &self.cell;
+        cell.verification.passed().await?;
         if planted!("snapshot-unready") {
             // The task begins late. Otherwise it takes many runs until it begins during an installation.
             for _ in 0..500 {

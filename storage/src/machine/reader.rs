@@ -146,7 +146,7 @@ impl GroupReader {
         Walk::new(Arc::clone(&self.cell), &state)
     }
 
-    /// Bytes of the keys and values in the state store. 0 if it was opened without verification.
+    /// Bytes of the keys and values in the state store. 0 unless it is verified.
     pub fn stored_bytes(&self) -> u64 {
         self.cell.digest.bytes()
     }
@@ -161,10 +161,15 @@ impl GroupReader {
         self.cell.state.read().applied.log_id
     }
 
-    /// Whether the state may be served: it exists, is not being replaced, and shows one moment. After a snapshot this
+    /// Whether the state may be served: it exists, is verified, is not being replaced, and shows one moment. After a snapshot this
     /// holds only once the entries written during the snapshot are applied.
     pub fn ready(&self) -> bool {
         self.cell.check_ready(&self.cell.state.read()).is_ok()
+    }
+
+    /// Whether the state store has passed the verification of this start.
+    pub fn is_verified(&self) -> bool {
+        self.cell.verification.has_passed()
     }
 
     /// Statistics of what waits for a checkpoint.

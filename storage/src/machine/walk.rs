@@ -47,7 +47,7 @@ impl Walk {
     /// The next pairs, in ascending order of keys. Empty after the last one.
     ///
     /// # Errors
-    /// When the storage is poisoned, or the state was replaced during the walk. Damage poisons the storage.
+    /// When the storage is poisoned or not verified yet, or the state was replaced during the walk. Damage poisons the storage.
     pub fn page(&mut self) -> io::Result<Vec<(Bytes, Bytes)>> {
         let cell = &self.cell;
         let (_, end) = keys::data_range(cell.group, Bound::Unbounded, Bound::Unbounded);
@@ -79,7 +79,7 @@ impl Walk {
 
     fn check(&self) -> io::Result<()> {
         let state = self.cell.state.read();
-        self.cell.check(&state)?;
+        self.cell.check_verified(&state)?;
         if state.replaced == self.replaced {
             return Ok(());
         }

@@ -104,6 +104,7 @@ pub(crate) async fn install(
             "the snapshot does not match its metadata",
         ));
     }
+    core.verification.passed().await?;
     let before = loop {
         let idle = cell.idle.notified();
         {
@@ -274,6 +275,11 @@ impl Install {
             self.at += chunk.len() as u64;
         }
     }
+}
+
+/// Whether the disk has the marker of an install.
+pub(crate) fn is_installing(core: &Core) -> io::Result<bool> {
+    Ok(core.disk.list(DIR)?.iter().any(|name| name.starts_with(MARKER)))
 }
 
 /// At start: finishes installs that a crash interrupted, and removes unused files. Returns the groups of these installs.

@@ -21,4 +21,5 @@ mod simulated_crash;
 mod snapshot;
 mod util;
 #[cfg(target_os = "linux")]
+mod verification;
 mod write_order;

@@ -19,6 +19,8 @@ const STATE: &str = "state.map";
 const ENDS: [&str; 2] = ["log/end", "log.bounds"];
 /// Bytes of the header of a frame.
 const HEADER: usize = 44;
+/// Bytes before each write in the state store.
+const WRITE_HEADER: usize = 8;
 /// Interval between two attempts, in ms.
 const TRY_EVERY: u128 = 50;
 
@@ -76,6 +78,7 @@ impl Nemesis {
                 disk.overwrite(STATE, older.clone());
                 STATE.into()
             }
+            (Fault::StateRot, _) if sim.seed().is_multiple_of(2) => self.drop_write(&disk),
             (Fault::StateBack | Fault::StateRot, _) => self.flip(&disk, STATE, None),
             _ => {
                 let mut names = segments(&disk);
@@ -136,7 +139,7 @@ impl Nemesis {
 
     fn stop(&mut self, sim: &mut Simulation, node: usize, has_power: bool) {
         if has_power {
-            sim.kill(node)
+            sim.kill_after_note(node)
         } else {
             sim.power_loss(node)
         }
@@ -159,6 +162,23 @@ impl Nemesis {
         }
         disk.overwrite(name, bytes);
         format!("a bit at byte {at} of {name}")
+    }
+
+    /// Removes one write from the middle of the state store, as sled does when it skips a damaged part. Only the digest shows that.
+    fn drop_write(&mut self, disk: &SimDisk) -> String {
+        let mut bytes = disk.read(STATE).unwrap_or_default();
+        let write_at = |at: usize| {
+            let len = u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?) as usize;
+            Some(at..at + WRITE_HEADER + len).filter(|write| len > 0 && write.end <= bytes.len())
+        };
+        let writes = Vec::from_iter(std::iter::successors(write_at(0), |write| write_at(write.end)));
+        // A later write to its key would hide an earlier one.
+        let latest = &writes[writes.len().saturating_sub(300).max(1).min(writes.len())..];
+        let write = latest.choose(&mut self.rng).cloned().unwrap_or_default();
+        let what = format!("the write at byte {} of {STATE} is gone", write.start);
+        bytes.drain(write);
+        disk.overwrite(STATE, bytes);
+        what
     }
 
     fn cut_file(&mut self, disk: &SimDisk, name: &str, has_power: bool) -> String {

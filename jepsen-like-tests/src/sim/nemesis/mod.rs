@@ -467,7 +467,7 @@ impl Nemesis {
 
     fn end_node(&mut self, sim: &mut Simulation, node: usize, kill: bool) {
         if kill {
-            sim.kill(node)
+            sim.kill_after_note(node)
         } else {
             sim.power_loss(node)
         }

@@ -20,7 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_membership::ClusterState;
 use clinch_raft::{GroupParts, Heard, RaftDispatcher, kinds};
-use clinch_storage::{DiskCondition, GroupId, Space};
+use clinch_storage::{DiskCondition, GroupId, Space, Storage, Verification};
 use clinch_transport::{Class, Inbound, RefusalCode, Transport, TransportError};
 use clinch_types::{Clock as _, ClusterId, NodeId};
 use futures_util::future::join_all;
@@ -60,6 +60,7 @@ pub(crate) struct Health {
     me: NodeId,
     pub(crate) clock: Arc<AgreedClock>,
     pub(crate) disk: Arc<DiskCondition>,
+    verification: Verification,
     pub(crate) usage: Usage,
     pub(crate) freshness: Freshness,
     pub(crate) tasks: ShardTasks,
@@ -76,12 +77,13 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    pub(crate) fn new(me: NodeId, clock: Arc<AgreedClock>, disk: Arc<DiskCondition>) -> Arc<Self> {
+    pub(crate) fn new(me: NodeId, clock: Arc<AgreedClock>, storage: &Storage) -> Arc<Self> {
         let (usage, peers, is_a_peer_full, has_withdrawn, problems) = Default::default();
         Arc::new(Self {
             me,
             clock,
-            disk,
+            disk: storage.condition().clone(),
+            verification: Verification::of(storage),
             usage,
             freshness: Freshness::default(),
             tasks: ShardTasks::default(),
@@ -99,13 +101,26 @@ impl Health {
     /// The problems of a node, as far as they are known here.
     pub(crate) fn problems(&self, node: NodeId) -> Vec<Problem> {
         if node == self.me {
-            return self.problems.lock().clone();
+            let mut problems = self.problems.lock().clone();
+            problems.extend(self.is_unverified().then(|| Problem::verifying(node)));
+            return problems;
         }
         self.peers
             .lock()
             .report(node)
             .map(|report| report.problems.clone())
             .unwrap_or_default()
+    }
+
+    /// Whether this node still verifies its state store.
+    pub(crate) fn is_unverified(&self) -> bool {
+        !self.verification.has_passed()
+    }
+
+    /// Whether a node votes, but cannot serve before it has verified its state store.
+    pub(crate) fn is_verifying(&self, node: NodeId) -> bool {
+        let mut problems = self.problems(node).into_iter();
+        problems.any(|problem| problem.kind == ProblemKind::Verifying)
     }
 
     /// Whether a node should own no shards.
@@ -299,7 +314,14 @@ impl Health {
         .await;
     }
 
-    async fn ask(&self, transport: &Transport, cluster: ClusterId, node: NodeId, timeout: Duration) {
+    /// Asks a node for its health now.
+    pub(crate) async fn ask(
+        &self,
+        transport: &Transport,
+        cluster: ClusterId,
+        node: NodeId,
+        timeout: Duration,
+    ) {
         let body = Bytes::copy_from_slice(&cluster.0.to_le_bytes());
         let asked = self.clock.uptime();
         let mut report: Option<Report> = match transport

@@ -18,6 +18,8 @@ pub(crate) enum ProblemKind {
     ReplicaBehind,
     ShardStuck,
     LogStalled,
+    /// Has no label in the metrics: the node serves none of its own meanwhile.
+    Verifying,
     /// A kind of a later release.
     #[default]
     #[serde(other)]
@@ -161,6 +163,14 @@ impl Problem {
             steps_aside: false,
             ..Self::new(ProblemKind::LogStalled, found, advice)
         }
+    }
+
+    pub(super) fn verifying(node: NodeId) -> Self {
+        Self::new(
+            ProblemKind::Verifying,
+            format!("node {node} verifies its state store after a start"),
+            "it votes, but owns no shard yet. Stop no other node until it is ready",
+        )
     }
 
     pub(super) fn broken_link(node: NodeId, to: &BTreeSet<NodeId>) -> Self {

@@ -101,6 +101,10 @@ impl Health {
         if let Some(problem) = self.lasting_problem(node) {
             return Err(problem.found);
         }
+        // If the last verified node were stopped, no node could own a shard.
+        if self.is_verifying(node) {
+            return Err(Problem::verifying(node).found);
+        }
         let behind = if node == self.me {
             self.behind(state, raft).first().copied()
         } else {

@@ -18,6 +18,7 @@ pub mod runners;
 pub(crate) mod shutdown;
 #[cfg(feature = "simulate")]
 mod simulated;
+mod starting;
 
 use std::any::TypeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,12 +33,12 @@ use clinch_client::{Cluster, Recent, Router, RouterConfig};
 use clinch_gateway::GatewayConfig;
 use clinch_gateway::scoped::{IssuedToken, TokenRequest};
 use clinch_runner::Runners;
-use clinch_storage::{Driver, Storage};
+use clinch_storage::{Driver, Storage, Verification};
 use clinch_transport::{Transport, TransportConfig};
 use clinch_types::{ActorError, NodeId, SessionId, hash_128};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 pub(crate) use self::opening::open_files;
 use self::opening::open_storage;
@@ -131,17 +132,18 @@ struct Parts {
 }
 
 impl Node {
+    /// Starts all parts except the gateway. They end when the guard is dropped.
     #[expect(
         clippy::too_many_lines,
         reason = "the wiring of all parts, in the order they depend on each other"
     )]
-    pub(crate) async fn start(
+    async fn start_parts(
         config: Arc<NodeConfig>,
         tuning: &Tuning,
         registry: Registry,
         (platform, agreed): (Platform, Arc<AgreedClock>),
-        gateways: Listeners,
-    ) -> anyhow::Result<Self> {
+        gateways: &Listeners,
+    ) -> anyhow::Result<(Self, DropGuard)> {
         let stop = CancellationToken::new();
         let (work, network) = (Tasks::under(&stop), Tasks::under(&stop));
         let ends_failed_start = stop.drop_guard();
@@ -165,7 +167,7 @@ impl Node {
             identity.outrun(&storage, &*clock)?;
         }
         let has_lost_log = storage.has_lost_log();
-        let health = Health::new(config.node, agreed, storage.condition().clone());
+        let health = Health::new(config.node, agreed, &storage);
         let doubts = Doubts::open(&storage, config.node, is_copy)?;
         let addresses = format!("{} {}", config.advertised(), config.listen);
         if doubts.note_address(&addresses, tuning.cluster.trust_new_address)? {
@@ -262,7 +264,7 @@ impl Node {
         let heartbeat = Duration::from_millis(config.raft.heartbeat_ms);
         work.spawn_until_stop(send_heartbeats(raft.clone(), heartbeat));
         note_stage("it enters its cluster");
-        let control = join_cluster(
+        let joining = join_cluster(
             &config,
             tuning,
             &mut identity,
@@ -274,8 +276,8 @@ impl Node {
             &clock,
             &refused,
             &health,
-        )
-        .await?;
+        );
+        let control = starting::unless_damaged(&storage, Box::pin(joining)).await?;
         dispatcher.put_incarnation(identity.incarnation);
         dispatcher.put_control(control.clone());
         work.spawn_until_stop(health.clone().watch(control.watch(), parts.clone()));
@@ -427,7 +429,6 @@ impl Node {
         work.spawn_until_stop(async move { upkeep.keep_metrics().await });
         let watch = backend.clone();
         work.spawn_until_stop(async move { watch.watch_nodes().await });
-        crate::info!(node = %config.node, %address, gateways = ?gateways.addresses, incarnation = %identity.incarnation, "node started");
         let id = config.node;
         let parts = Parts {
             cluster,
@@ -452,13 +453,11 @@ impl Node {
             http: config.http.clone(),
             stop_delay: Duration::from_millis(tuning.http.stop_delay_ms),
             address,
-            door: gateways.tasks.clone(),
+            door: Tasks::default(),
             work,
             network,
         };
-        gateways.serve(&node);
-        ends_failed_start.disarm();
-        Ok(node)
+        Ok((node, ends_failed_start))
     }
 
     /// The id of this node.
@@ -664,6 +663,9 @@ impl Node {
         checkpoints.ended().await;
         if let Err(error) = storage.checkpoint_if_alone() {
             crate::warn!(%error, "the last checkpoint failed");
+        }
+        if let Err(error) = Verification::note_stop(&storage) {
+            crate::warn!(%error, "the orderly stop cannot be noted: the next start takes longer");
         }
         let closed = storage.closed();
         drop((

@@ -27,6 +27,10 @@ pub(super) async fn open_storage(
 ) -> anyhow::Result<(Storage, Driver)> {
     if let Some(PlatformStore { disk, state, options }) = given {
         let driver = options.driver;
+        let options = StorageOptions {
+            verify_later: true,
+            ..options
+        };
         let storage = Storage::open(options, disk, state).with_context(|| name(config))?;
         storage.watch_simulated_disk(tuning.storage.reserve_mib << 20);
         return Ok((storage, driver));
@@ -54,7 +58,7 @@ fn open_to_serve(config: &NodeConfig, tuning: &Tuning) -> anyhow::Result<Storage
     // For the threads of the storage in a program without the commands, which do this for the whole process.
     Folder::Data.create_files_for_owner(&config.data_dir);
     check_free_space(config)?;
-    let storage = open_files(config, tuning, false)?;
+    let storage = open_for(config, tuning, Purpose::Serve)?;
     storage
         .watch_disk(&config.data_dir, reserve_bytes(config, tuning))
         .with_context(|| name(config))?;
@@ -104,6 +108,17 @@ pub(crate) fn open_files(
     tuning: &Tuning,
     may_lose_log: bool,
 ) -> anyhow::Result<Storage> {
+    open_for(config, tuning, Purpose::Command { may_lose_log })
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Serve,
+    Command { may_lose_log: bool },
+}
+
+fn open_for(config: &NodeConfig, tuning: &Tuning, purpose: Purpose) -> anyhow::Result<Storage> {
+    let may_lose_log = purpose == Purpose::Command { may_lose_log: true };
     Folder::Data
         .check_access(&config.data_dir)
         .with_context(|| name(config))?;
@@ -123,6 +138,7 @@ pub(crate) fn open_files(
         let options = StorageOptions {
             retain_bytes: config.storage.retain_mib << 20,
             verify: tuning.storage.verify,
+            verify_later: purpose == Purpose::Serve,
             lose_log_with: may_lose_log.then_some((RECOVERING, codec::encode(&true)?)),
             waiting_bytes_max: usual.waiting_bytes_max.min(budget.waiting_writes()),
             ..usual

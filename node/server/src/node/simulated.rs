@@ -171,6 +171,11 @@ impl Node {
             .all(|group| own.has_all_of(theirs, group))
     }
 
+    /// Lets the next start verify later, as an orderly stop does. A failure of the disk has no effect.
+    pub(crate) fn note_orderly_stop(&self) {
+        let _verifies_first = clinch_storage::Verification::note_stop(&self.parts.storage);
+    }
+
     /// Drains a node of the cluster, or ends its drain. A refusal has no effect.
     pub(crate) async fn drain(&self, node: NodeId, begins: bool) {
         let change = if begins {

@@ -46,6 +46,23 @@ pub struct PlatformStore {
     pub options: StorageOptions,
 }
 
+impl Platform {
+    /// The same platform, for another start in this process.
+    pub(crate) fn again(&self) -> Self {
+        Self {
+            clock: self.clock.clone(),
+            sockets: self.sockets.clone(),
+            seed: self.seed.map(|seed| !seed),
+            identity: self.identity.clone(),
+            store: self.store.as_ref().map(|store| PlatformStore {
+                disk: store.disk.clone(),
+                state: store.state.clone(),
+                options: store.options.clone(),
+            }),
+        }
+    }
+}
+
 impl Default for Platform {
     fn default() -> Self {
         Self {

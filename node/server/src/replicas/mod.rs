@@ -28,6 +28,7 @@ use std::time::Duration;
 
 use clinch_actor::{Caller, Registry};
 use clinch_client::Router;
+use clinch_membership::joins::Joins;
 use clinch_membership::{ClusterState, Command, NodeRecord, NodeState};
 use clinch_raft::{Group, GroupParts, open_group};
 use clinch_seams::{NodeRng, Tasks};
@@ -340,14 +341,19 @@ impl LocalReplicas {
                 continue;
             };
             for (id, to) in members::adjust(self.config.node, &state, &self.open_groups()).await {
-                self.hand_over(id, to);
+                self.hand_over(id, to, &state).await;
             }
         }
     }
 
     /// Asks the task of a shard to hand it over. If its queue is full, the next interval tries again.
-    fn hand_over(&self, id: ShardId, to: NodeId) {
-        if let Some(shard) = self.dispatcher.shard(id) {
+    async fn hand_over(&self, id: ShardId, to: NodeId, state: &ClusterState) {
+        // Its last report may be from before its start.
+        let health = &self.dispatcher.health;
+        health.ask(&self.parts.transport, state.cluster, to, BALANCE).await;
+        if !health.is_verifying(to)
+            && let Some(shard) = self.dispatcher.shard(id)
+        {
             drop(shard.tx.try_send(ShardMsg::HandOff { to, leaving: false }));
         }
     }
@@ -395,6 +401,8 @@ impl LocalReplicas {
                 let is_fit = |n: &NodeRecord| {
                     n.state == NodeState::Up
                         && n.code_version >= mine
+                        // A node that installs a snapshot answers slowly.
+                        && (n.code_version > mine || !Joins(&state).gets_data(n.id) || !state.has_slots(id))
                         && !self.dispatcher.leaving().has(n)
                         && (!self.dispatcher.health.steps_aside(n.id)
                             || split.is_some_and(|split| split.to == id))
@@ -413,7 +421,7 @@ impl LocalReplicas {
                     continue;
                 }
                 handed += 1;
-                self.hand_over(id, to);
+                self.hand_over(id, to, &state).await;
             }
         }
     }

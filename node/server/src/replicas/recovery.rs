@@ -76,6 +76,10 @@ pub(crate) async fn serve(replicas: &LocalReplicas, mut requests: tokio::sync::m
 }
 
 async fn answer(replicas: &LocalReplicas, body: &[u8]) -> anyhow::Result<Vec<u8>> {
+    anyhow::ensure!(
+        !replicas.dispatcher.health.is_unverified(),
+        "it still verifies its state store: try again when it is ready"
+    );
     if let Request::Claims(request) = codec::decode(body)? {
         return Ok(codec::encode(&read_page(replicas, &request).await?)?);
     }

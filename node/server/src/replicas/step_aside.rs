@@ -1,6 +1,7 @@
 //! Hands the shards and the control group of a node with a problem to healthy nodes. The balancer hands the shards back afterwards.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use clinch_membership::{ClusterState, NodeState};
 use clinch_raft::Group;
@@ -10,10 +11,14 @@ use openraft::async_runtime::WatchReceiver as _;
 use super::{BALANCE, LAG_MAX, LocalReplicas};
 use crate::driver::ShardMsg;
 
+/// The interval while this node is not verified. A shard that has elected it serves no call meanwhile.
+const UNVERIFIED: Duration = Duration::from_millis(100);
+
 /// Runs until the node stops.
 pub(super) async fn run(replicas: Arc<LocalReplicas>) {
     loop {
-        tokio::time::sleep(BALANCE).await;
+        let is_unverified = replicas.dispatcher.health.is_unverified();
+        tokio::time::sleep(if is_unverified { UNVERIFIED } else { BALANCE }).await;
         force_elections(&replicas);
         let Some(state) = replicas
             .control
@@ -72,7 +77,8 @@ fn successor(replicas: &LocalReplicas, state: &ClusterState, group: &Group) -> O
         // A stalled disk may keep the last entries from all voters.
         (is_recent || replicas.dispatcher.health.is_disk_stalled())
             && node.state == NodeState::Up
-            && node.code_version >= me.code_version
+            // Code that has not served has written nothing.
+            && (node.code_version >= me.code_version || replicas.dispatcher.health.is_unverified())
             && replicas.dispatcher.health.is_healthy(node.id)
             && !replicas.dispatcher.leaving().has(node)
     });

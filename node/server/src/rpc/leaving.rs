@@ -49,9 +49,9 @@ impl Leaving {
             .retain(|other, left| *other != node || *left >= start);
     }
 
-    /// Handles the announcement of another node that it is stopping. The response says whether this node is stopping,
-    /// too.
-    pub(crate) fn request(&self, inbound: Inbound) {
+    /// Handles the announcement of another node that it is stopping. The response says whether this node takes no shards,
+    /// because it is stopping too, or `cannot_serve`.
+    pub(crate) fn request(&self, inbound: Inbound, cannot_serve: bool) {
         let PeerId::Node(node) = inbound.from else {
             let text = format!("{} is not a node", inbound.from);
             return inbound.refuse(Refusal::new(RefusalCode::Forbidden, text));
@@ -60,7 +60,7 @@ impl Leaving {
             Ok(incarnation) => {
                 crate::info!(%node, "a node is stopping");
                 self.note(node, incarnation);
-                respond(inbound, &self.is_me());
+                respond(inbound, &(self.is_me() || cannot_serve));
             }
             Err(error) => inbound.refuse(Refusal::new(RefusalCode::Invalid, error.to_string())),
         }

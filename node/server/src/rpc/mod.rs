@@ -468,10 +468,10 @@ impl Handler for Dispatcher {
                 (None, _) => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is stopping")),
             },
             kinds::OVERVIEW => self.serve_overview(inbound),
-            kinds::LEAVING => self.leaving.request(inbound),
+            kinds::LEAVING => self.leaving.request(inbound, self.health.is_unverified()),
             kinds::ACCESS => self.tasks.spawn_until_stop(self.access.clone().answer(inbound)),
             kinds::CAN_GROW | kinds::CAN_SPLIT => respond(inbound, &()),
-            kinds::JOIN | kinds::COMMAND | kinds::LOAD | kinds::SIZES => {
+            kinds::JOIN | kinds::COMMAND | kinds::LOAD | kinds::SIZES | kinds::STORED => {
                 match self.parts.load().control.as_ref() {
                     Some(control) => control.request(inbound),
                     None => refuse_while_starting(inbound),

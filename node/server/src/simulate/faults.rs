@@ -14,6 +14,14 @@ impl Simulation {
         self.nodes[node].end(&mut self.world, SimDisk::kill);
     }
 
+    /// As [`Self::kill`], but the next start is like one after an orderly stop: with a large store, the node votes before it has
+    /// verified it. That must be safe whatever has happened to the store.
+    #[doc(hidden)]
+    pub fn kill_after_note(&mut self, node: usize) {
+        self.nodes[node].note_orderly_stop();
+        self.kill(node);
+    }
+
     /// Cuts the power of the machine: data that are not synced are lost, or partly written.
     pub fn power_loss(&mut self, node: usize) {
         self.nodes[node].end(&mut self.world, SimDisk::crash);

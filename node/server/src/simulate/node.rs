@@ -140,6 +140,13 @@ impl SimNode {
         }
     }
 
+    pub(super) fn note_orderly_stop(&self) {
+        if let Life::Running(node, runtime) = &*self.life.lock() {
+            let _entered = runtime.enter();
+            node.note_orderly_stop();
+        }
+    }
+
     pub(super) fn failure(&self) -> Option<String> {
         match &*self.life.lock() {
             Life::Failed(reason) => Some(reason.clone()),

@@ -98,16 +98,16 @@ impl ShardTask {
         if !membership.voter_ids().any(|voter| voter == to.0) {
             return;
         }
-        if self.is_empty
+        if (self.is_empty || !self.context.shard.reader.is_verified())
             && let Role::Recovering { epoch, .. } = self.role
         {
-            // The shard may get its slots before the transfer has ended.
+            // The shard may become able to serve before the transfer has ended.
             self.lease_void = Some(epoch);
             // Nothing is served, so nothing has to end before.
             let raft = self.raft.clone();
             self.context.shard.tasks.spawn_until_stop(async move {
                 if let Err(error) = raft.trigger().transfer_leader(to.0).await {
-                    crate::debug!(%error, "the hand-over of an empty shard could not be started");
+                    crate::debug!(%error, "the hand-over of a shard that does not serve could not be started");
                 }
             });
         }

@@ -752,7 +752,8 @@ impl ShardTask {
                 (self.recheck, self.successor) = (true, None);
                 self.refuse_parked();
             }
-            Role::Recovering { .. } => {}
+            // The store may have passed its verification.
+            Role::Recovering { .. } => self.recovered(),
         }
         if self.is_cut_off() {
             // The other replicas may have elected an owner. Callers must not wait here until this node learns of it.
