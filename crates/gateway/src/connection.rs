@@ -18,8 +18,6 @@ use axum::extract::ConnectInfo;
 use axum::extract::Request;
 use axum::response::Response;
 use clinch_types::{CallError, code};
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use http::header::{CONNECTION, HeaderName, HeaderValue};
 use http::{StatusCode, Version};
 use hyper::body::Incoming;
@@ -43,6 +41,7 @@ use crate::limits::per_address::{Addresses, Client};
 use crate::limits::proxies::{self, Network};
 use crate::router::Routes;
 use crate::routes::node::is_probe;
+use crate::socket::wakes::{Source, Wakes};
 use crate::state::ConnectionContext;
 
 /// How long an HTTP/1 connection stays open when the gateway stops, with `connection: close` in every response. Without
@@ -176,11 +175,12 @@ impl Connection {
             service,
         );
         tokio::pin!(connection);
-        // A set polls its future only when that is woken. Otherwise each request would poll its three tokens and its timer.
-        let mut ends = FuturesUnordered::from_iter([shared.end(&self.slot, self.first_request_timeout)]);
+        // Otherwise each request would poll its three tokens and its timer.
+        let wakes = Arc::<Wakes>::default();
+        let end = Box::pin(shared.end(&self.slot, self.first_request_timeout));
         tokio::select! {
             biased;
-            end = ends.next() => if !matches!(end, Some(End::Drain)) {
+            end = wakes.of(Source::Interrupts, end) => if !matches!(end, End::Drain) {
                 return;
             },
             ended = connection.as_mut() => return log_end(ended),

@@ -21,7 +21,7 @@ mod relay;
 mod runner;
 mod sub_protocols;
 mod wait;
-mod wakes;
+pub(crate) mod wakes;
 
 use std::sync::Arc;
 

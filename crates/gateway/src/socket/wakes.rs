@@ -1,4 +1,4 @@
-//! Most wake-ups of a socket's task are for an event. This spares it the polls of its other sources, which take locks and miss the cache.
+//! Most wake-ups of a connection's task are for a request or an event. This spares it the polls of its other sources, which take locks and miss the cache.
 //!
 //! Invariant: a source is skipped only if its last poll was pending, and no source has been woken since. So a source must keep its waker
 //! when its future is dropped, and all polls must be by one task.
@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Wake, Waker};
 
 #[derive(Clone, Copy)]
-pub(super) enum Source {
+pub(crate) enum Source {
     Input = 1,
     Backlog = 2,
     Interrupts = 4,
@@ -17,7 +17,7 @@ pub(super) enum Source {
 }
 
 #[derive(Default)]
-pub(super) struct Wakes {
+pub(crate) struct Wakes {
     /// The sources that need no poll.
     pending: AtomicU8,
     task: OnceLock<Waker>,
@@ -31,11 +31,11 @@ impl Wake for Wakes {
 }
 
 impl Wakes {
-    pub(super) fn is_pending(&self, source: Source) -> bool {
+    pub(crate) fn is_pending(&self, source: Source) -> bool {
         self.pending.load(Ordering::SeqCst) & source as u8 != 0
     }
 
-    pub(super) fn poll<T>(
+    pub(crate) fn poll<T>(
         self: &Arc<Self>,
         source: Source,
         cx: &Context<'_>,
@@ -53,7 +53,7 @@ impl Wakes {
         polled
     }
 
-    pub(super) fn of<F: Future + Unpin>(
+    pub(crate) fn of<F: Future + Unpin>(
         self: &Arc<Self>,
         source: Source,
         mut future: F,

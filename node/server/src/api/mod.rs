@@ -147,6 +147,20 @@ impl NodeBackend {
         }
     }
 
+    /// Passes a call that is checked to the router.
+    fn route(&self, mut call: RoutedCall) -> BoxFuture<'_, CallResponse> {
+        if matches!(call.request.op, CallOp::Poll { .. } | CallOp::Relay(_)) {
+            call.request.skip_dedup();
+        }
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                response = self.router.respond(&mut call) => response.map_err(|error| self.explained(error)),
+                reason = self.given_up() => CallResponse::failed(CallError::Perhaps { reason }),
+            }
+        })
+    }
+
     /// Waits until the store has failed and [`OTHERS_MAX`] has passed. Returns the error for pending calls.
     async fn given_up(&self) -> String {
         let mut failed = self.store_failed.clone();
@@ -218,6 +232,10 @@ impl Backend for NodeBackend {
     }
 
     fn call(&self, call: GatewayCall) -> BoxFuture<'_, CallResponse> {
+        // Nearly all calls have nothing to wait for first. Their future is smaller, and holds the call once.
+        if call.token.is_none() && self.is_formed.load(Ordering::Relaxed) {
+            return self.route(routed(call));
+        }
         Box::pin(async move {
             if let Err(error) = self.until_formed(call.timeout).await {
                 return CallResponse::failed(error);
@@ -225,15 +243,7 @@ impl Backend for NodeBackend {
             if let Err(error) = self.check_namespace(&call).await {
                 return CallResponse::failed(error);
             }
-            let mut call = routed(call);
-            if matches!(call.request.op, CallOp::Poll { .. } | CallOp::Relay(_)) {
-                call.request.skip_dedup();
-            }
-            tokio::select! {
-                biased;
-                response = self.router.respond(&mut call) => response.map_err(|error| self.explained(error)),
-                reason = self.given_up() => CallResponse::failed(CallError::Perhaps { reason }),
-            }
+            self.route(routed(call)).await
         })
     }
 
