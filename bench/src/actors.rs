@@ -1,6 +1,6 @@
 //! The actors of the measured nodes.
 //!
-//! Invariant: except for [`Sleeper`], an actor never falls asleep by itself, so that the result of a run does not depend on the duration of the
+//! Invariant: except for [`Sleeper`] and [`KvStore`], an actor never falls asleep by itself, so that the result of a run does not depend on the duration of the
 //! previous run.
 
 use clinch::prelude::*;
@@ -190,6 +190,28 @@ impl BenchStore {
     }
 }
 
+/// Name of [`KvStore`] on the wire.
+pub(crate) const KV_STORE: &str = "kvStore";
+
+/// What W19 uses of the example actor of this name.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct KvStore {}
+
+#[clinch::actor(name = "kvStore")]
+impl KvStore {
+    #[action]
+    fn put(&mut self, c: &Ctx<Self>, key: String, value: clinch::Any) -> Result<bool> {
+        c.kv().put(&key, &value)?;
+        Ok(true)
+    }
+
+    #[action]
+    fn list(&self, c: &Ctx<Self>, prefix: String) -> Result<Vec<(Option<String>, clinch::Any)>> {
+        let pair = |entry: clinch::KvEntry| Ok((entry.key_str().map(str::to_owned), entry.decode()?));
+        c.kv().list(&prefix)?.into_iter().map(pair).collect()
+    }
+}
+
 /// The actor types of every measured node.
 pub(crate) fn registry() -> Registry {
     Registry::new()
@@ -198,6 +220,7 @@ pub(crate) fn registry() -> Registry {
         .actor::<Sleeper>()
         .actor::<BenchRoom>()
         .actor::<BenchStore>()
+        .actor::<KvStore>()
         .actor::<Records>()
         .actor::<Journal>()
         .actor::<Table>()

@@ -1,9 +1,9 @@
-//! The measured cluster: real processes of this same program, with the information that workloads need about them.
+//! The measured cluster: real processes, usually of this same program, with the information that workloads need about them.
 //!
 //! Not here: starting and watching processes (`clinch::cli::local`).
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -45,11 +45,14 @@ pub(crate) struct Wanted<'a> {
     /// The round trip between nodes.
     pub(crate) delay: Option<Duration>,
     pub(crate) budget_mib: Option<u32>,
+    /// The program of the nodes, instead of this one.
+    pub(crate) program: Option<&'a Path>,
 }
 
 /// A running cluster with a client. Dropping it kills the processes and removes their folder.
 pub(crate) struct Bed {
     pub(crate) cluster: LocalCluster,
+    pub(crate) program: PathBuf,
     client: Client,
     pub(crate) nodes: u32,
     pub(crate) floors: Floors,
@@ -78,8 +81,11 @@ impl Bed {
             wanted.volumes,
         )?;
         let floors = Floors::measure(&disks[0].path, wanted.floor_time).await?;
-        let program = std::env::current_exe().context("finding this program")?;
-        let mut options = LocalOptions::new(folder.path().join("cluster"), program);
+        let program = match wanted.program {
+            Some(program) => program.to_owned(),
+            None => std::env::current_exe().context("finding this program")?,
+        };
+        let mut options = LocalOptions::new(folder.path().join("cluster"), &program);
         (options.nodes, options.shards) = (wanted.nodes + wanted.spares, wanted.shards);
         options.settings.insert(
             "cluster".into(),
@@ -127,6 +133,7 @@ impl Bed {
         };
         let bed = Self {
             cluster,
+            program,
             client,
             nodes: wanted.nodes,
             floors,

@@ -5,10 +5,10 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 
 use crate::bed::{Bed, Wanted};
-use crate::options::Options;
+use crate::options::{Options, Workload};
 use crate::report::Record;
 use crate::scrape::Retries;
 use crate::targets::judge;
@@ -27,8 +27,12 @@ pub(crate) struct Bench {
 
 impl Bench {
     /// # Errors
-    /// When the file for the results cannot be opened.
+    /// When the options contradict each other, or the file for the results cannot be opened.
     pub(crate) fn new(options: Options) -> anyhow::Result<Self> {
+        ensure!(
+            options.program.is_none() || options.workloads.iter().all(|one| *one == Workload::W19),
+            "only W19 takes --program: the other workloads need the actors of this program"
+        );
         let out = match &options.out {
             None => None,
             Some(path) => {
@@ -76,7 +80,16 @@ impl Bench {
     /// # Errors
     /// As [`Bed::start`].
     pub(crate) async fn bed_with_budget(&self) -> anyhow::Result<Bed> {
-        self.start(3, 0, Some(self.options.budget_mib)).await
+        self.start(3, 0, Some(self.options.small_budget_mib())).await
+    }
+
+    /// So many nodes and a spare one, with a memory budget unless the options give another.
+    ///
+    /// # Errors
+    /// As [`Bed::start`].
+    pub(crate) async fn large_bed(&self, nodes: u32, budget_mib: u32) -> anyhow::Result<Bed> {
+        self.start(nodes, 1, self.options.budget_mib.or(Some(budget_mib)))
+            .await
     }
 
     async fn start(&self, nodes: u32, spares: u32, budget_mib: Option<u32>) -> anyhow::Result<Bed> {
@@ -91,6 +104,7 @@ impl Bench {
             volumes: self.options.volumes,
             delay: self.options.delay_ms,
             budget_mib,
+            program: self.options.program.as_deref(),
             shards: self.options.shards,
             settings: &self.options.settings,
         })
@@ -144,6 +158,11 @@ impl Bench {
                 .context("writing the results file")?;
         }
         Ok(())
+    }
+
+    /// Makes the whole session fail, after its last run.
+    pub(crate) fn problem(&mut self, problem: String) {
+        self.problems.push(problem);
     }
 
     /// The problems that make the whole session fail.

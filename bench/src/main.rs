@@ -31,8 +31,8 @@ use crate::bench::Bench;
 use crate::options::{Cli, Command, Options, Workload};
 use crate::workloads::failover::End;
 use crate::workloads::{
-    backups, budget, cold, data, failover, fanout, images, increments, joining, memory, neighbour, reads,
-    restart, scale, sleeping, timers,
+    backups, budget, cold, data, failover, fanout, images, increments, joining, large, memory, neighbour,
+    reads, restart, scale, sleeping, timers,
 };
 
 /// The same allocator as in the `clinch` program, whose nodes are measured.
@@ -41,7 +41,7 @@ use crate::workloads::{
 static ALLOCATOR: clinch::Allocator = clinch::Allocator;
 
 fn main() -> ExitCode {
-    // W13 and W18 measure these commands of the program `clinch`, as processes of their own.
+    // W13, W18 and W19 measure these commands of the program `clinch`, as processes of their own.
     match std::env::args_os().nth(1) {
         Some(command)
             if ["backup", "restore", "actors", "namespaces"]
@@ -82,7 +82,7 @@ async fn measure() -> ExitCode {
 
 /// Runs all workloads. Returns whether there was no problem.
 async fn measure_all(options: Options) -> anyhow::Result<bool> {
-    if cfg!(debug_assertions) && !options.smoke {
+    if cfg!(debug_assertions) && !options.smoke && options.program.is_none() {
         eprintln!("WARNING: this is a debug build, so its results are meaningless: build with --release");
     }
     let mut bench = Bench::new(options)?;
@@ -106,6 +106,7 @@ async fn measure_all(options: Options) -> anyhow::Result<bool> {
             Workload::W16 => budget::run(&mut bench).await?,
             Workload::W17 => neighbour::run(&mut bench).await?,
             Workload::W18 => Box::pin(images::run(&mut bench)).await?,
+            Workload::W19 => Box::pin(large::run(&mut bench)).await?,
         }
     }
     for problem in bench.problems() {

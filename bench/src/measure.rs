@@ -140,6 +140,7 @@ pub(crate) fn record(bed: &Bed, case: Case, callers: usize, done: &Done, load_be
         backed_up: None,
         restarted: None,
         images: None,
+        phase: None,
         scale: None,
         data: None,
         figures: BTreeMap::new(),

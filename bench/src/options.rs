@@ -120,6 +120,9 @@ pub(crate) enum Workload {
     /// or images: finds and restores damaged actors under load, and exports and imports much data
     #[value(name = "W18", aliases = ["w18", "images"])]
     W18,
+    /// or large: gigabytes in millions of actors, through restarts, a kill, a split, a join and a backup
+    #[value(name = "W19", aliases = ["w19", "large"])]
+    W19,
 }
 
 /// Options of the workloads.
@@ -135,7 +138,7 @@ pub(crate) struct Options {
     #[arg(long, default_value = "2", value_parser = seconds, value_name = "SECONDS")]
     pub(crate) warmup: Duration,
     /// Numbers of concurrent callers, with one run for each
-    /// [default: 1,16,64,256; W3 1,64,256; W4 1,64; W5, W11 and W12 256; W6 1,8; W8 to W10, W13, W14 and W18 32; W15 and W16 64; W17 1; open loop 256]
+    /// [default: 1,16,64,256; W3 1,64,256; W4 1,64; W5, W11, W12 and W19 256; W6 1,8; W8 to W10, W13, W14 and W18 32; W15 and W16 64; W17 1; open loop 256]
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "N,..")]
     pub(crate) callers: Option<Vec<u32>>,
     /// Transports of the calls
@@ -147,7 +150,7 @@ pub(crate) struct Options {
     /// Number of actors in a spread run; the targets apply to 10,000
     #[arg(long, default_value_t = SPREAD as u32, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub(crate) actors: u32,
-    /// Open loop with this many operations per second, over all callers [default: closed loop]
+    /// Open loop with this many operations per second, over all callers [default: closed loop; W19 1000]
     #[arg(long, value_parser = rate)]
     pub(crate) open_rate: Option<f64>,
     /// Number of nodes for W3, W4, W6, W7, W11, W13 and W18: 1, or 3 to 9
@@ -173,13 +176,13 @@ pub(crate) struct Options {
     /// Number of connections for W6; `ulimit -n` must allow as many, because one process opens all of them
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) connections: u32,
-    /// Number of owners that W8 kills and W9 restarts
+    /// Number of owners that W8 kills, and W9 and W19 restart
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) kills: u32,
     /// MiB of data in the cluster of W10, W13, W14 and W18; in W10, the new node gets about two thirds
     #[arg(long, default_value_t = 1536, value_parser = clap::value_parser!(u32).range(1..=1 << 20))]
     pub(crate) data_mib: u32,
-    /// Folder for the backups of W13 [default: that of --dir]
+    /// Folder for the backups of W13 and W19 [default: that of --dir]
     #[arg(long)]
     pub(crate) backup_dir: Option<PathBuf>,
     /// Size of each state in W11, in bytes
@@ -205,9 +208,18 @@ pub(crate) struct Options {
     /// Skews of the keys in W15, with one run for each: the exponent of a Zipf distribution, from 0 (uniform) to 0.99
     #[arg(long, value_delimiter = ',', default_value = "0,0.9", value_parser = skew, value_name = "S,..")]
     pub(crate) skew: Vec<f64>,
-    /// The memory budget of each node in W15 and W16, in MiB
-    #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(128..=1 << 20))]
-    pub(crate) budget_mib: u32,
+    /// The memory budget of each node in MiB [default: W15 and W16 256; W19 1024]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(128..=1 << 20))]
+    pub(crate) budget_mib: Option<u32>,
+    /// Number of actors in W19
+    #[arg(long, default_value_t = 2_000_000, value_parser = clap::value_parser!(u32).range(1..=100_000_000))]
+    pub(crate) large_actors: u32,
+    /// Size of each value that W19 writes, in bytes
+    #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u32).range(16..=64 << 10))]
+    pub(crate) value_bytes: u32,
+    /// A program `clinch` of any release, which W19 runs as its nodes [default: this program]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) program: Option<PathBuf>,
     /// Give each node a model of a cloud volume (1 ms, 3,000 IOPS, 125 MiB/s), whose content is in memory; needs root
     #[arg(long)]
     pub(crate) volumes: bool,
@@ -255,6 +267,7 @@ impl Options {
             connections: 20,
             kills: 1,
             sleepers: 200,
+            large_actors: 500,
             data_mib: 8,
             data_times: 0.01,
             ..self
@@ -268,6 +281,11 @@ impl Options {
             (None, Some(_)) => vec![OPEN_CALLERS],
             (None, None) => default.to_vec(),
         }
+    }
+
+    /// The memory budget in W15 and W16.
+    pub(crate) fn small_budget_mib(&self) -> u32 {
+        self.budget_mib.unwrap_or(256)
     }
 
     /// Pace and duration of the runs.

@@ -203,7 +203,7 @@ pub(crate) struct Machine {
     /// The added round trip between nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) delay_ms: Option<f64>,
-    /// `release` or `debug`.
+    /// `release` or `debug`; `program` if the nodes are those of `--program`.
     pub(crate) build: &'static str,
 }
 
@@ -262,6 +262,8 @@ pub(crate) struct Record {
     pub(crate) restarted: Option<crate::workloads::restart::Restarted>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) images: Option<crate::workloads::images::Images>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) phase: Option<crate::workloads::large::Phase>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) scale: Option<Scale>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -373,6 +375,9 @@ impl Record {
         }
         if let Some(restarted) = self.restarted {
             let _ = write!(line, "\n     {restarted}");
+        }
+        if let Some(phase) = self.phase {
+            let _ = write!(line, "\n     {} in {:.1} s: {phase}", self.what, self.seconds);
         }
         if let Some(s) = self.scale {
             let _ = write!(line, "\n     {} B of memory an idle actor", s.bytes_per_actor);

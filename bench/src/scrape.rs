@@ -7,12 +7,18 @@ use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, Share
 
 /// The log's write-and-sync histogram of a node; its count is the number of syncs.
 const SYNCS: &str = "storage_log_sync_seconds_count";
+const SNAPSHOTS: &str = "clinch_storage_snapshot_installs_total";
 /// The client's counter of retries.
 const RETRIES: &str = "client.call.retries";
 
 /// Number of log syncs of a node since its start; `None` if the metric is missing.
 pub(crate) fn syncs(metrics: &str) -> Option<f64> {
     sum(metrics, SYNCS)
+}
+
+/// Number of snapshots that a node has installed since its start. The metric appears with the first one.
+pub(crate) fn snapshots(metrics: &str) -> u64 {
+    sum(metrics, SNAPSHOTS).unwrap_or_default() as u64
 }
 
 /// The sum of a metric over all its labels.

@@ -30,7 +30,7 @@ fn every_workload_gets_answers_without_errors_and_says_what_was_durable() {
         .collect();
     for workload in [
         "W1", "W2", "W3", "W4", "W5", "W6", "W7", "W8", "W9", "W10", "W11", "W12", "W13", "W14", "W15",
-        "W16", "W17", "W18",
+        "W16", "W17", "W18", "W19",
     ] {
         let runs: Vec<&Value> = records.iter().filter(|r| r["workload"] == workload).collect();
         assert!(!runs.is_empty(), "{workload} did not run\n{told}");
@@ -42,7 +42,7 @@ fn every_workload_gets_answers_without_errors_and_says_what_was_durable() {
             // Callers of a gateway that ends lose their connection.
             let loses = workload == "W8" || (workload == "W9" && run["via"] == "http");
             assert!(run["errors"] == 0 || loses, "{run}");
-            let syncs = if ["W3", "W17"].contains(&workload) {
+            let syncs = if ["W3", "W17"].contains(&workload) || run["what"] == "check" {
                 "nothing is written"
             } else {
                 "fsync at"
@@ -57,6 +57,11 @@ fn every_workload_gets_answers_without_errors_and_says_what_was_durable() {
     );
     let memory = records.iter().find(|r| r["workload"] == "W5").unwrap();
     assert_eq!(memory["memory"]["awake"], memory["memory"]["sampled"], "{memory}");
+    let check = &records.iter().find(|r| r["what"] == "check").unwrap()["verified"];
+    assert!(
+        check["found"].as_u64() > Some(500),
+        "also the later writes: {check}"
+    );
     let left = std::fs::read_dir(folder.path()).unwrap().count();
     assert_eq!(left, 1, "only the results file remains");
 }

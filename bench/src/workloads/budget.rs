@@ -11,7 +11,7 @@ const LINES: u32 = 10_000;
 /// When a run fails.
 pub(crate) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let bed = bench.bed_with_budget().await?;
-    let budget = f64::from(bench.options.budget_mib) * f64::from(1 << 20);
+    let budget = f64::from(bench.options.small_budget_mib()) * f64::from(1 << 20);
     let actors = sleepers(
         &bed,
         (10.0 * budget * bench.options.data_times / f64::from(LINES * 100)).ceil() as u32,

@@ -24,7 +24,7 @@ const CALLERS: [usize; 1] = [32];
 /// The nodes before the join.
 const NODES: u32 = 3;
 /// The node that joins.
-const NEW: NodeId = NodeId(4);
+pub(super) const NEW: NodeId = NodeId(4);
 /// Number of actors with data: enough for every shard to get about the same share.
 const STORES: u32 = 256;
 /// Number of concurrent calls that write the data.
@@ -133,12 +133,12 @@ async fn wait(bed: &Bed, what: &str, timeout: Duration, is_met: fn(&Value) -> bo
     }
 }
 
-fn shards(status: &Value) -> &[Value] {
+pub(super) fn shards(status: &Value) -> &[Value] {
     status["shards"].as_array().map_or(&[], Vec::as_slice)
 }
 
 /// Whether a shard is to have a replica on the new node.
-fn gets_data(status: &Value) -> bool {
+pub(super) fn gets_data(status: &Value) -> bool {
     let is_new = |node: &Value| node.as_u64() == Some(NEW.0);
     let mut replicas = shards(status)
         .iter()

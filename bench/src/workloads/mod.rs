@@ -10,6 +10,7 @@ pub(crate) mod fanout;
 pub(crate) mod images;
 pub(crate) mod increments;
 pub(crate) mod joining;
+pub(crate) mod large;
 pub(crate) mod memory;
 pub(crate) mod neighbour;
 pub(crate) mod reads;

@@ -84,7 +84,7 @@ pub(super) async fn wake(
     let (mut record, done) = measure::run(bed, &bench.retries, case, callers, bench.options.plan()).await?;
     record.figures.extend([
         ("elections", bed.epochs().await? - epochs),
-        ("budget_mib", bench.options.budget_mib.into()),
+        ("budget_mib", bench.options.small_budget_mib().into()),
     ]);
     record.verified = Some(Verified::new(done.tally.acknowledged, done.tally.unknown, 0));
     Ok((
