@@ -25,6 +25,9 @@ use clinch_seams::NodeRng;
 /// Most entries in one append. An entry is already a batch.
 pub(crate) const APPEND_ENTRIES: usize = 64;
 
+/// Commits that may wait until the state store is verified. With the usual 1,024, a busy replica would soon stop voting.
+const UNVERIFIED_COMMITS: u64 = 1 << 20;
+
 /// One Raft group of this node.
 pub type Raft = clinch_storage::raft::Raft;
 
@@ -93,6 +96,7 @@ pub async fn open_group(parts: &GroupParts, id: GroupId, span: Span) -> anyhow::
         // A replica that returns with older data gets the entries that it lacks. Otherwise the leader would repeat the
         // same append for ever (decision 029).
         allow_log_reversion: Some(true),
+        state_machine_channel_size: (!reader.is_verified()).then_some(UNVERIFIED_COMMITS),
         ..openraft::Config::default()
     };
     let config = Arc::new(config.validate()?);

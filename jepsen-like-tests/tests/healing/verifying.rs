@@ -11,6 +11,7 @@ use clinch_types::probe;
 fn start(seed: u64) -> anyhow::Result<Simulation> {
     probe::lower_limits(Some(Box::new(|name| match name {
         "storage.large_bytes" => 1,
+        "storage.waiting_bytes" => 16 << 10,
         _ => usize::MAX,
     })));
     let builder = Registry::new().actor::<Counter>().simulate(seed);
@@ -33,20 +34,24 @@ fn add_to_all(sim: &mut Simulation) -> anyhow::Result<i64> {
     sim.run(add)?
 }
 
-/// Restarts a node with a disk on which its verification takes 20 seconds.
-fn restart_slowly(sim: &mut Simulation, node: usize) -> anyhow::Result<()> {
+/// Restarts a node whose verification takes this time.
+fn restart_slowly(sim: &mut Simulation, node: usize, time: Duration) -> anyhow::Result<()> {
     sim.kill_after_note(node);
     sim.disk(node).set_faults(SimFaults {
-        sync_latency: (Duration::from_millis(20), Duration::from_millis(20)),
+        sync_latency: (time, time),
         ..SimFaults::default()
     });
-    sim.restart(node)
+    sim.restart(node)?;
+    // Only the first read of the store is slow.
+    sim.advance(Duration::from_millis(10));
+    sim.disk(node).set_faults(SimFaults::default());
+    Ok(())
 }
 
 #[test]
 fn g10_a_node_that_verifies_makes_a_majority_and_passes_its_shards_on() -> anyhow::Result<()> {
     let mut sim = start(1)?;
-    restart_slowly(&mut sim, 0)?;
+    restart_slowly(&mut sim, 0, Duration::from_secs(20))?;
     sim.advance(Duration::from_secs(4));
     let status = sim.status(1).unwrap();
     assert_eq!(status["nodes"][0]["problems"][0]["kind"], "verifying");
@@ -69,9 +74,30 @@ fn g10_a_node_that_verifies_makes_a_majority_and_passes_its_shards_on() -> anyho
 }
 
 #[test]
+fn g10_a_node_that_verifies_goes_on_confirming_when_it_can_apply_no_more() -> anyhow::Result<()> {
+    let mut sim = start(3)?;
+    restart_slowly(&mut sim, 0, Duration::from_secs(600))?;
+    sim.advance(Duration::from_secs(4));
+    sim.kill(2);
+    // Each of these adds a key, and has a commit of its own.
+    for round in 0..30 {
+        let add = move |cluster: Cluster| async move {
+            for key in 0..150 {
+                let counter = cluster.get::<Counter>(format!("{round}-{key}"));
+                counter.increment(Some(1)).await?;
+            }
+            anyhow::Ok(())
+        };
+        sim.run(add)??;
+    }
+    assert!(sim.node(0).is_none(), "its start has ended too early");
+    Ok(())
+}
+
+#[test]
 fn g10_nodes_that_all_verify_serve_when_they_have_passed() -> anyhow::Result<()> {
     let mut sim = start(2)?;
-    (0..3).try_for_each(|node| restart_slowly(&mut sim, node))?;
+    (0..3).try_for_each(|node| restart_slowly(&mut sim, node, Duration::from_secs(20)))?;
     sim.advance(Duration::from_secs(15));
     assert!((0..3).all(|node| sim.node(node).is_none()));
     sim.settle(Duration::from_secs(15))?;
