@@ -10,6 +10,8 @@ use crate::RaftDispatcher;
 
 /// How far a replica may be behind, unless its elections take longer.
 const BEHIND_MAX: Duration = Duration::from_secs(2);
+/// Committed entries that a replica may have left to apply when it becomes the owner.
+const UNAPPLIED_MAX: u64 = 64;
 
 /// How far one replica is.
 #[derive(Debug, Default)]
@@ -52,6 +54,16 @@ impl RaftDispatcher {
     pub fn is_learner(&self, group: GroupId) -> bool {
         self.replica(group)
             .is_some_and(|replica| replica.raft.server_metrics().borrow_watched().state.is_learner())
+    }
+
+    /// Whether the replica of a group has many committed entries left to apply. As an owner, it would serve nothing before that.
+    pub fn applies_late(&self, group: GroupId) -> bool {
+        self.replica(group).is_some_and(|replica| {
+            let data = replica.raft.data_metrics().borrow_watched().clone();
+            let [committed, applied] =
+                [data.local_committed, data.last_applied].map(|id| id.map_or(0, |id| id.index));
+            committed > applied + UNAPPLIED_MAX
+        })
     }
 
     /// Whether the replica of a group is open, may vote, and has nearly all that is committed.

@@ -76,7 +76,7 @@ fn g10_a_node_that_verifies_makes_a_majority_and_passes_its_shards_on() -> anyho
 #[test]
 fn g10_a_node_that_verifies_goes_on_confirming_when_it_can_apply_no_more() -> anyhow::Result<()> {
     let mut sim = start(3)?;
-    restart_slowly(&mut sim, 0, Duration::from_secs(600))?;
+    restart_slowly(&mut sim, 0, Duration::from_secs(45))?;
     sim.advance(Duration::from_secs(4));
     sim.kill(2);
     // Each of these adds a key, and has a commit of its own.
@@ -91,6 +91,15 @@ fn g10_a_node_that_verifies_goes_on_confirming_when_it_can_apply_no_more() -> an
         sim.run(add)??;
     }
     assert!(sim.node(0).is_none(), "its start has ended too early");
+
+    // It gets a shard only when it has applied these writes.
+    while sim.status(1).unwrap()["nodes"][0]["owned"] == 0 {
+        sim.advance(Duration::from_millis(100));
+        let began = sim.now();
+        add_to_all(&mut sim)?;
+        assert!(sim.now() - began < Duration::from_millis(500), "at {began:?}");
+        assert!(began < Duration::from_secs(200), "it gets no shard");
+    }
     Ok(())
 }
 

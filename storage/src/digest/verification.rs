@@ -139,6 +139,9 @@ impl Later {
         if !groups.remove(&GroupId::CONTROL) {
             return Ok(None);
         }
+        // A damaged index may hide a group from the scan.
+        let in_log = core.log.groups().into_iter();
+        groups.extend(in_log.filter(|group| *group != GroupId::CONTROL));
         let control = read_group(&*core.store, GroupId::CONTROL)?;
         Ok(Some((Self(groups), control.digest)))
     }

@@ -20,7 +20,7 @@ use crate::workloads::command::{Run, largest};
 use crate::workloads::joining::{NEW, gets_data, shards};
 
 /// Timeout of each wait.
-const WAIT_MAX: Duration = Duration::from_secs(900);
+const WAIT_MAX: Duration = Duration::from_secs(1800);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// More than the default, so that the backup is short, and a harder test.
 const BACKUP_MIB: &str = "128";

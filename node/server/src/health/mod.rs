@@ -70,6 +70,8 @@ pub(crate) struct Health {
     asked_by: Heard,
     is_a_peer_full: AtomicBool,
     has_withdrawn: AtomicBool,
+    /// Whether all replicas have had and applied their logs once since the start.
+    has_caught_up: AtomicBool,
     full_log: Mutex<Lasting>,
     stays_behind: Mutex<Lasting>,
     /// The problems of this node in the last round.
@@ -92,6 +94,7 @@ impl Health {
             asked_by: Heard::default(),
             is_a_peer_full,
             has_withdrawn,
+            has_caught_up: false.into(),
             full_log: Mutex::default(),
             stays_behind: Mutex::default(),
             problems,
@@ -121,6 +124,12 @@ impl Health {
     pub(crate) fn is_verifying(&self, node: NodeId) -> bool {
         let mut problems = self.problems(node).into_iter();
         problems.any(|problem| problem.kind == ProblemKind::Verifying)
+    }
+
+    /// Whether a shard would pause for long if another node took it over now, because that node has just started.
+    pub(crate) fn is_starting(&self, node: NodeId) -> bool {
+        let applies = |report: &Report| report.applying.is_some();
+        self.is_verifying(node) || self.peers.lock().report(node).is_some_and(applies)
     }
 
     /// Whether a node should own no shards.
@@ -242,6 +251,10 @@ impl Health {
             is_full: self.is_full(),
             takes_no_writes: self.takes_no_writes(),
             behind: behind.first().map(|group| group.0),
+            applying: state
+                .zip(raft)
+                .and_then(|(state, raft)| self.applying(state, raft))
+                .map(|group| group.0),
             silent: raft
                 .map(|raft| raft.silent(self.me, heartbeat))
                 .unwrap_or_default(),

@@ -32,6 +32,9 @@ pub(super) struct Report {
     pub(super) takes_no_writes: bool,
     /// A group in which the node has a vote, and could not confirm a write.
     pub(super) behind: Option<u32>,
+    /// A group whose log it still applies after its start.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) applying: Option<u32>,
     /// The groups in which it hears no leader, or may not follow one.
     pub(super) silent: Vec<u32>,
     /// The latest start of the node that asks.

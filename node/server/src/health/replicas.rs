@@ -1,6 +1,7 @@
 //! Whether the replicas of a node could confirm a write now. Only then may another node be stopped or given up.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use clinch_membership::ClusterState;
@@ -51,6 +52,19 @@ impl Health {
         groups
             .filter(|group| takes_no_writes || !raft.keeps_up(*group))
             .collect()
+    }
+
+    /// A shard whose missed entries this node has got since its start, but not applied yet. Later backlogs do not count: a bulk load
+    /// slows all replicas alike.
+    pub(super) fn applying(&self, state: &ClusterState, raft: &RaftDispatcher) -> Option<GroupId> {
+        if self.has_caught_up.load(Ordering::Relaxed) {
+            return None;
+        }
+        let mut groups = state.shards.keys().map(|shard| GroupId::shard(*shard));
+        let late = groups.find(|group| raft.applies_late(*group));
+        let is_over = late.is_none() && !self.is_unverified() && self.behind(state, raft).is_empty();
+        self.has_caught_up.fetch_or(is_over, Ordering::Relaxed);
+        late
     }
 
     /// The problem of replicas that stay behind. A group without a leader is no problem of this node.
@@ -105,20 +119,26 @@ impl Health {
         if self.is_verifying(node) {
             return Err(Problem::verifying(node).found);
         }
-        let behind = if node == self.me {
-            self.behind(state, raft).first().copied()
+        let (behind, applying) = if node == self.me {
+            (
+                self.behind(state, raft).first().copied(),
+                self.applying(state, raft),
+            )
         } else {
             let peers = self.peers.lock();
             let answer = peers
                 .answer(node)
                 .filter(|answer| answer.at.elapsed() < ROUND * 3 / 2);
             let answer = answer.ok_or_else(|| format!("node {node} does not answer"))?;
-            answer
-                .report
-                .as_ref()
-                .and_then(|report| report.behind)
-                .map(GroupId)
+            let report = answer.report.as_ref();
+            report.map_or((None, None), |report| {
+                (report.behind.map(GroupId), report.applying.map(GroupId))
+            })
         };
+        // The next node to stop would hand it shards.
+        if let (None, Some(group)) = (behind, applying) {
+            return Err(format!("node {node} still applies the log of {}", name(group)));
+        }
         behind.map_or(Ok(()), |group| {
             Err(format!(
                 "node {node} cannot confirm writes of {} yet",

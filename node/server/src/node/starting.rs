@@ -1,6 +1,6 @@
 //! The end of a start: a node that verifies its state store later already votes, but its start returns only when the store has passed.
 //!
-//! Invariant: programs and load balancers see no node that has not passed, and damage is repaired within the same start.
+//! Invariant: programs and load balancers see no working node that has not passed, and damage is repaired within the same start.
 //! Not here: the verification (`clinch-storage`), passing on the shards that the node is elected for meanwhile (`replicas::step_aside`).
 
 use std::sync::Arc;
@@ -40,7 +40,13 @@ impl Node {
                 note_stage("it verifies its state store, and already votes");
                 crate::info!("this node votes, and verifies its state store before it serves");
             }
-            if Verification::conclude(node.storage()).await {
+            let is_damaged = tokio::select! {
+                biased;
+                has_passed = Verification::conclude(node.storage()) => !has_passed,
+                // As for a node that fails a moment after its start, the caller gets the reason from it.
+                _ = node.failed() => false,
+            };
+            if !is_damaged {
                 let (node_id, address) = (node.id, node.address);
                 let incarnation = node.parts.dispatcher.incarnation();
                 crate::info!(node = %node_id, %address, gateways = ?gateways.addresses, %incarnation, "node started");

@@ -351,7 +351,7 @@ impl LocalReplicas {
         // Its last report may be from before its start.
         let health = &self.dispatcher.health;
         health.ask(&self.parts.transport, state.cluster, to, BALANCE).await;
-        if !health.is_verifying(to)
+        if !health.is_starting(to)
             && let Some(shard) = self.dispatcher.shard(id)
         {
             drop(shard.tx.try_send(ShardMsg::HandOff { to, leaving: false }));

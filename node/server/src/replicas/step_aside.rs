@@ -79,9 +79,15 @@ fn successor(replicas: &LocalReplicas, state: &ClusterState, group: &Group) -> O
             && node.state == NodeState::Up
             // Code that has not served has written nothing.
             && (node.code_version >= me.code_version || replicas.dispatcher.health.is_unverified())
-            && replicas.dispatcher.health.is_healthy(node.id)
             && !replicas.dispatcher.leaving().has(node)
     });
-    let fit: Vec<NodeId> = fit.map(|node| node.id).collect();
+    let health = &replicas.dispatcher.health;
+    let (mut fit, others): (Vec<NodeId>, Vec<NodeId>) =
+        fit.map(|node| node.id).partition(|node| health.is_healthy(*node));
+    // An unverified node serves nothing, so even a node with a full disk is better.
+    if fit.is_empty() && health.is_unverified() {
+        let may_serve = |node: &NodeId| health.runs(*node) && !health.is_verifying(*node);
+        fit.extend(others.into_iter().filter(may_serve));
+    }
     Some(fit[(group.id.0 as usize).checked_rem(fit.len())?])
 }
