@@ -68,7 +68,11 @@ impl Purges {
         };
         let Plan { upto, given_up } = plan(target, &followers, self.storage.log_presses());
         for node in given_up {
-            if self.given_up.add(group.id, node, target) {
+            // A new replica gets a snapshot in any case.
+            let is_new = followers
+                .iter()
+                .any(|other| other.node == node && other.has.is_none());
+            if self.given_up.add(group.id, node, target) && !is_new {
                 crate::warn!(
                     group = %group.id,
                     %node,
