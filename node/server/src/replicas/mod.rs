@@ -350,7 +350,9 @@ impl LocalReplicas {
     async fn hand_over(&self, id: ShardId, to: NodeId, state: &ClusterState) {
         // Its last report may be from before its start.
         let health = &self.dispatcher.health;
-        health.ask(&self.parts.transport, state.cluster, to, BALANCE).await;
+        health
+            .ask(&self.parts.transport, state.cluster, to, BALANCE)
+            .await;
         if !health.is_starting(to)
             && let Some(shard) = self.dispatcher.shard(id)
         {
