@@ -89,11 +89,17 @@ const signing = (provider) =>
     createVars: (c) => ({ db: c.db }),
     actions: {
       read: async (c) => (await c.db.execute("SELECT * FROM items")).length,
-      offer: (c) => void (c.vars.slot = slot()),
-      async insertThroughQueue(c) {
+      async borrow(c) {
+        const sql = await new Promise((resolve) => ((c.vars.lend = resolve), at(c.key[0], "borrow")));
+        const [rows] = await Promise.all([sql.execute("SELECT * FROM items"), sql.execute("INSERT INTO items VALUES (1)")]);
+        return rows.length;
+      },
+      async lend(c) {
         await c.db.execute("BEGIN");
-        await c.vars.slot(() => c.db.execute("INSERT INTO items VALUES (1)"));
-        await c.db.execute("COMMIT");
+        await c.db.execute("INSERT INTO items VALUES (1)");
+        c.vars.lend(c.db);
+        await delay(100);
+        await c.db.execute("ROLLBACK");
       },
       async undo(c) {
         await c.db.execute("BEGIN");

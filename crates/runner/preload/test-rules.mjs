@@ -115,7 +115,7 @@ export const rules = {
     await Promise.all([reaches("done", key), handle.cause("writing", true)]);
     assert.equal(await handle.read(), 2);
   },
-  async "a BEGIN belongs to the c.db that ran it"(key) {
+  async "a rollback fails the call whose job has joined its BEGIN"(key) {
     for (const type of ["signing", "signingDrizzle"]) {
       const { handle } = await open(type, key + type);
       const watching = handle.watch();
@@ -123,9 +123,15 @@ export const rules = {
       const join = (isKept) => Promise.all([reaches("transaction", key + type).then(() => handle.join(isKept)), handle.undo()]);
       await assert.rejects(join(false), { code: "transaction_left_open" });
       await Promise.all([line((said) => said.includes(`type ${type} has`) && said.includes("c.db.transaction()")), join(true)]);
-      await Promise.all([watching, letProceed(key + type), handle.offer()]);
-      await handle.insertThroughQueue();
-      assert.equal(await handle.read(), 1);
+      await Promise.all([watching, letProceed(key + type)]);
+      assert.equal(await handle.read(), 0);
+    }
+  },
+  async "a call that borrows the client of an open BEGIN waits for its end"(key) {
+    for (const type of ["signing", "signingDrizzle"]) {
+      const handle = client[type].getOrCreate([key + type]);
+      const [rows] = await Promise.all([handle.borrow(), reaches("borrow", key + type).then(() => handle.lend())]);
+      assert.deepEqual([rows, await handle.read()], [0, 1]);
     }
   },
   ...(!RUNTIME && {
