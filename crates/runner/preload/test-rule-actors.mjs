@@ -60,6 +60,23 @@ const ruled = actor({
     setCron: (c) => c.cron.every({ name: "tick", interval: 3_600_000, action: "read" }),
     deleteCron: (c) => c.cron.delete("tick"),
     holdTransaction: (c) => c.db.transaction(() => (at(c.key[0], "transaction"), untilAllowed(c.key[0]))),
+    async tellAndUndo(c, reader) {
+      const [key] = c.key;
+      await c.client().ruled.getOrCreate([reader]).countLater(key);
+      await c.db.execute("BEGIN");
+      await c.db.execute("INSERT INTO items VALUES (1)");
+      await new Promise((resolve) => ((c.vars.onCount = resolve), at(key, "transaction")));
+      await c.db.execute("ROLLBACK");
+    },
+    countLater(c, other) {
+      const [key] = c.key;
+      c.waitUntil(untilAllowed(key).then(async () => at(key, `rows ${await c.client().ruled.getOrCreate([other]).count()}`)));
+    },
+    async count(c) {
+      const rows = c.db.execute("SELECT * FROM items");
+      c.vars.onCount();
+      return (await rows).length;
+    },
     outlast(c) {
       const [key] = c.key;
       c.waitUntil(untilAllowed(key).then(() => void (c.state.count += 100)).finally(() => at(key, "end")).catch(() => {}));

@@ -134,6 +134,12 @@ export const rules = {
       assert.deepEqual([rows, await handle.read()], [0, 1]);
     }
   },
+  async "a callback of a request that has its response waits for a later BEGIN"(key) {
+    const [{ handle }, reader] = await Promise.all([open("ruled", key), open("ruled", `${key}-reader`)]);
+    const seen = line((said) => said.startsWith("at rows") && said.endsWith(reader.key));
+    await Promise.all([handle.tellAndUndo(reader.key), reaches("transaction", key).then(() => letProceed(reader.key))]);
+    assert.equal(await seen, `at rows 0 ${reader.key}`);
+  },
   ...(!RUNTIME && {
     async "a failed actor reports to Sentry through a bound function"(key) {
       const { handle, id } = await openWithSocket(key);

@@ -144,7 +144,7 @@ export class Transactions {
     const [span, ray] = [this.current, ctx.invocationTraceContext?.()?.rayId ?? request?.headers?.["x-rivet-ray-id"]];
     const at = output ? span?.results.findIndex((result) => result.output.equals(output)) ?? -1 : -1;
     if (span && at >= 0) handler.callbackOf = { span, edits: span.results.splice(at, 1)[0].edits };
-    if (!span?.opener?.tag || !ray?.includes(span.opener.tag)) return;
+    if (!span || ![...(span.opener?.waits ?? [])].some(({ tag }) => tag && ray?.includes(tag))) return;
     this.gate.findChange();
     handler.callbackOf = { span, edits: this.gate.edits };
   }
