@@ -51,6 +51,20 @@ const ruled = actor({
     async writeOften(c, port) {
       for (let i = 0; i < 200; i++) await (c.state.count++, effects.socket(c, port));
     },
+    async searchesOfWrites(c, port) {
+      let reads = 0;
+      c.state.large = { rows: Array(2000).fill(0), get probe() { return void reads++; } };
+      await effects.save(c);
+      const before = reads;
+      for (let i = 0; i < 1000; i++) sockets.get(port).write(".");
+      return reads - before;
+    },
+    async writeInBulk(c, port) {
+      c.state.count++;
+      // More than fit into 64 MiB at 256 bytes each.
+      for (let i = 0; i < 270_000; i++) sockets.get(port).write(".");
+      await effects.socket(c, port);
+    },
     subscribe(c, port) {
       const [key] = c.key;
       const callee = c.client().callee.getOrCreate([key]);

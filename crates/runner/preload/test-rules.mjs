@@ -59,6 +59,15 @@ export const rules = {
     relay.release(id);
     await answer;
   },
+  async "writes in a row share one search of a large state"(key) {
+    const { handle, port } = await openWithSocket(key);
+    assert.equal(await handle.searchesOfWrites(port), 0);
+  },
+  async "writes in a row do not count as output that waits"(key) {
+    const { handle, port, socket } = await openWithSocket(key);
+    socket.resume();
+    await handle.writeInBulk(port);
+  },
   async "a failed commit fails no socket"(key) {
     const [failing, other] = await Promise.all([openWithSocket(key), open("ruled", `${key}-other`)]);
     await Promise.all([failWith(failing, "socket"), once(failing.socket, "data")]);

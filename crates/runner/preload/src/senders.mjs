@@ -9,13 +9,15 @@ import { handlers } from "./handler.mjs";
 /** @import { Handler } from "./handler.mjs" */
 
 /** How long one commit may delay writes to sockets, and the requests of other actors. The gates in `late` have used that up. */
-const SOCKET_LIMIT = { ms: 250, late: new WeakSet(), isLogged: false };
-const OTHERS_LIMIT = { ms: 2000, late: new WeakSet(), isLogged: true };
+const SOCKET_LIMIT = { ms: 250, late: new WeakSet(), isOfSocket: true };
+const OTHERS_LIMIT = { ms: 2000, late: new WeakSet(), isOfSocket: false };
 
 /** @type {Set<Gate>} The actors that have a running call, or were used since they last owed nothing. */
 export const activeGates = new Set();
 /** @type {Promise<unknown> | undefined} Shared by the requests of one turn of the event loop. */
 let nextRound;
+/** @type {WeakMap<object, { began: number, end: Promise<void> }>} The last time limit on each wait. The writes of one millisecond share it. */
+const limits = new WeakMap();
 
 /** @param {Gate} gate The running code uses this actor. */
 export function noteUse(gate) {
@@ -39,7 +41,7 @@ export function beforeRequest(callsActor = false, bytes = 0) {
 export function beforeWrite() {
   const handler = handlers.getStore();
   const waits = [handler?.gate, handler?.otherGate].map((gate) => gate && limitedWait(gate, SOCKET_LIMIT));
-  return waits.some(Boolean) ? Promise.all(waits) : undefined;
+  return waits.every(Boolean) ? Promise.all(waits) : waits.find(Boolean);
 }
 
 /** @type {(handler: Handler, callsActor: boolean, bytes: number) => Promise<unknown> | undefined} */
@@ -64,15 +66,21 @@ function otherWait(handler) {
 }
 
 /** @type {(gate: Gate, limit: typeof SOCKET_LIMIT) => Promise<void> | undefined} */
-function limitedWait(gate, { ms, late, isLogged }) {
-  const wait = gate.ctx && !gate.failure && !late.has(gate) ? gate.confirmUnlessInTransaction() : undefined;
-  return wait && new Promise((resolve) => {
+function limitedWait(gate, { ms, late, isOfSocket }) {
+  const wait = gate.ctx && !gate.failure && !late.has(gate) && (isOfSocket ? gate.confirmWrite() : gate.confirmUnlessInTransaction());
+  if (!wait) return undefined;
+  const [last, began] = [limits.get(wait), Date.now()];
+  if (last?.began === began) return last.end;
+  /** @type {Promise<void>} */
+  const end = new Promise((resolve) => {
     const timer = setTimeout(() => {
-      if (isLogged && !late.has(gate)) gate.report(`its commit takes more than ${ms} ms, so requests of other actors no longer wait for it`);
+      if (!isOfSocket && !late.has(gate)) gate.report(`its commit takes more than ${ms} ms, so requests of other actors no longer wait for it`);
       resolve(void late.add(gate));
     }, ms);
     void wait.catch(() => {}).then(() => (late.delete(gate), resolve(clearTimeout(timer))));
   });
+  limits.set(wait, { began, end });
+  return end;
 }
 
 /** Gives all actors time to commit, because a job of a shared queue runs in the async context of the job before it. */

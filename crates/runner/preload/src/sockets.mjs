@@ -11,7 +11,7 @@ import { beforeWrite } from "./senders.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Native, Wrapper } from "./wrap.mjs" */
 
-/** @type {WeakMap<object, Promise<unknown>>} What the buffered writes of a stream wait for. Each wait begins at its `write`, so they do not add up. */
+/** @type {WeakMap<object, Set<Promise<unknown>>>} What the buffered writes of a stream wait for. Each wait begins at its `write`, so they do not add up. */
 const bufferedWaits = new WeakMap();
 
 /** @param {Native} Stream It passes on one write at a time, and buffers the others itself. */
@@ -19,26 +19,26 @@ function wrapWrites(Stream) {
   wrap(Stream, "end write", (stream, call, args) => {
     const isRequest = admitted.getStore()?.isOpen || (stream._httpMessage && !stream._httpMessage.writeHead);
     const ready = args[0] && !isRequest && !stream._isStdio && !stream.isTTY && beforeWrite();
-    if (ready) bufferedWaits.set(stream, Promise.all([bufferedWaits.get(stream), ready]));
+    if (ready) bufferedWaits.set(stream, (bufferedWaits.get(stream) ?? new Set()).add(ready));
     if (bufferedWaits.has(stream) || tails.has(stream)) args[0] = copyChunk(args[0]);
     return call();
   });
   /** @type {object | undefined} In some runtimes, these methods call each other. */
   let writing;
   wrap(Stream, "_write _writev", (stream, call, args) => {
-    const ready = bufferedWaits.get(stream);
-    if (!ready || writing === stream) return call();
+    const waits = bufferedWaits.get(stream);
+    if (!waits || writing === stream) return call();
     bufferedWaits.delete(stream);
     // The callback starts the next write, which must wait again.
     const done = args.pop();
     args.push((/** @type {unknown} */ error) => ((writing = undefined), done(error)));
-    writeLater(stream, ready, () => ((writing = stream), call(), (writing = undefined)), done);
+    writeLater(stream, Promise.all(waits), () => ((writing = stream), call(), (writing = undefined)), done);
   });
   // Without the wait, the writes before it would have left.
   wrap(Stream, "_destroy", (stream, call, [error]) => {
     if (error) return call();
     const rest = tails.has(stream) && stream.remoteAddress ? [...(stream.writableBuffer ?? [])] : [];
-    if (rest.length > 0) writeLater(stream, bufferedWaits.get(stream), () => stream._writev(rest, () => {}), () => {});
+    if (rest.length > 0) writeLater(stream, Promise.all(bufferedWaits.get(stream) ?? []), () => stream._writev(rest, () => {}), () => {});
     bufferedWaits.delete(stream);
     return afterWrites(stream, call);
   });

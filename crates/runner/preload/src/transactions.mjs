@@ -129,6 +129,7 @@ export class Transactions {
   open(span) {
     this.current = span;
     span.hasWritten = span.isManual;
+    this.gate.writeWait = undefined;
     for (const listener of this.onOpen) listener();
     const message = "An output needs a commit, but an SQL transaction of its actor is open, and may be waiting for it. Make requests before or after the transaction.";
     const timer = setInterval(() => this.gate.isHolding && (clearInterval(timer), this.gate.report(message)), LOG_MS).unref();
