@@ -30,7 +30,15 @@ const effects = {
   writing: (c) => c.db.transaction((tx) => tx.execute("INSERT INTO items VALUES (1)")),
   save: (c) => c.saveState({ immediate: true }),
   unawaitedSave: async (c) => void effects.save(c),
+  saveInTimer: (c) => inTimer(c, effects.save),
+  fetchInTimer: (c) => inTimer(c, effects.fetch),
 };
+
+/** Runs an effect in a promise that has no handler, and waits for its end. */
+function inTimer(c, effect) {
+  const [key] = c.key;
+  return new Promise((resolve) => setTimeout(() => (c.state.count++, effect(c).finally(() => resolve(at(key, "finally"))))));
+}
 
 const items = { onMigrate: (sql) => sql.execute("CREATE TABLE IF NOT EXISTS items (n)"), warnOnManualTransactions: false };
 
@@ -45,7 +53,7 @@ const ruled = actor({
     dial: async (_, port) => void (await once(sockets.set(port, net.connect(port, "127.0.0.1")).get(port), "connect")),
     async cause(c, effect, changes, port) {
       const [key] = c.key;
-      if (changes) c.state.count++;
+      if (changes && !effect.endsWith("InTimer")) c.state.count++;
       await effects[effect](c, port).then(() => at(key, "done"), () => at(key, "error"));
     },
     async writeOften(c, port) {

@@ -89,6 +89,12 @@ export const rules = {
     await failWith(await openWithSocket(key), "unawaitedSave");
     await open("ruled", `${key}-other`);
   },
+  async "a failed save or request that a timer awaits does not end the runner"(key) {
+    for (const effect of ["saveInTimer", "fetchInTimer"]) {
+      await Promise.all([reaches("finally", key + effect), failWith(await openWithSocket(key + effect), effect)]);
+    }
+    await open("ruled", `${key}-other`);
+  },
   async "a recurring schedule that is set during the deletion of its name stays"(key) {
     const { handle, id } = await openWithSocket(key);
     await handle.setCron();

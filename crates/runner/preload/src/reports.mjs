@@ -23,8 +23,8 @@ let reporter;
 /** @type {(text: string) => string} A node refuses JSON with half of a character. */
 export const wellFormed = (text) => Buffer.from(text).toString();
 
-/** @type {(ctx: Native) => string[]} */
-export const keyOf = (ctx) => ctx.key().map((/** @type {Native} */ part) => part.stringValue ?? part.numberValue);
+/** @type {(ctx: { key(): Native[] }) => string[]} */
+export const keyOf = (ctx) => ctx.key().map((part) => part.stringValue ?? part.numberValue);
 
 /** @type {(wait: { url: string }) => string} */
 function calleeOf({ url }) {

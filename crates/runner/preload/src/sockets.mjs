@@ -69,7 +69,8 @@ function wrapSessions(first) {
   wrap(first.constructor, "request", (session, call) => {
     const ready = beforeWrite();
     if (!ready) return call();
-    const [others, starts] = [session[pending], /** @type {(() => void)[]} */ ([])];
+    /** @type {[unknown, (() => void)[]]} */
+    const [others, starts] = [session[pending], []];
     const connected = session.connecting && new Promise((resolve) => session.once("connect", resolve).once("close", resolve));
     Object.defineProperty(session, "connecting", { value: true, configurable: true })[pending] = starts;
     try {

@@ -3,7 +3,7 @@
 import { subscribe } from "node:diagnostics_channel";
 import { writeSync } from "node:fs";
 import process from "node:process";
-import { words } from "./wrap.mjs";
+import { warn, words } from "./wrap.mjs";
 /** @import { Native } from "./wrap.mjs" */
 
 /** The versions of RivetKit with which the preload is tested. */
@@ -79,10 +79,7 @@ const knownVersions = new Set(TESTED);
 export function warnIfUntested(version = "of an unknown version") {
   if (knownVersions.has(version)) return;
   knownVersions.add(version);
-  console.error(
-    `clinch: warning: the preload is untested with RivetKit ${version}. It has found all methods that it needs, ` +
-      `but durability is tested only with ${TESTED.join(", ")}.`,
-  );
+  warn(`the preload is untested with RivetKit ${version}. It has found all methods that it needs, but durability is tested only with ${TESTED.join(", ")}.`);
 }
 
 /** @param {Native} native */
@@ -105,10 +102,7 @@ export function warnOfPlainRunner() {
   const check = ({ request }) => {
     if (hasWarned || !/\/(runners|envoys)\/connect\?/.test(request?.path)) return;
     hasWarned = true;
-    console.error(
-      "clinch: warning: this runner is not durable, so a crash can lose answered changes of c.state. " +
-        "Use RivetKit 3.0.0 or 2.3.19 with its native runtime, or pass --no-preload.",
-    );
+    warn("this runner is not durable, so a crash can lose answered changes of c.state. Use RivetKit 3.0.0 or 2.3.19 with its native runtime, or pass --no-preload.");
   };
   for (const channel of ["undici:request:create", "http.client.request.start"]) subscribe(channel, check);
 }

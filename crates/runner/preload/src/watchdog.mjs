@@ -3,6 +3,7 @@
 import { createRequire } from "node:module";
 import process from "node:process";
 import { Worker } from "node:worker_threads";
+import { warn } from "./wrap.mjs";
 
 /** What an action gets beyond its timeout, which is 60 s by default. */
 const MARGIN_S = 5;
@@ -58,16 +59,16 @@ export function startWatchdog() {
   const limit = isValid ? Number(given) : defaultLimitS;
   if (hasWatchdog || limit === 0 || isDebugged()) return;
   hasWatchdog = true;
-  if (!isValid) console.error(`clinch: warning: CLINCH_BLOCKED_SECONDS is ${JSON.stringify(given)}, so ${limit} is used: give whole seconds, or 0 for no limit`);
+  if (!isValid) warn(`CLINCH_BLOCKED_SECONDS is ${JSON.stringify(given)}, so ${limit} is used: give whole seconds, or 0 for no limit`);
   /** @param {unknown} error */
-  const warn = (error) => console.error(`clinch: warning: this runner cannot end itself if its event loop blocks: ${error}`);
+  const giveUp = (error) => warn(`this runner cannot end itself if its event loop blocks: ${error}`);
   try {
     const missed = (blockedSeconds = new Int32Array(new SharedArrayBuffer(4)));
     const code = `import("node:module").then(({ createRequire }) => (${watchEventLoop})(createRequire(${JSON.stringify(process.execPath)})))`;
     // Without the preloads of the program.
-    new Worker(code, { eval: true, env: {}, execArgv: [], workerData: { missed: missed.buffer, limit, pid: process.pid } }).on("error", warn).unref();
+    new Worker(code, { eval: true, env: {}, execArgv: [], workerData: { missed: missed.buffer, limit, pid: process.pid } }).on("error", giveUp).unref();
     setInterval(() => Atomics.store(missed, 0, isDebugged() ? -(2 ** 31) : 0), 500).unref();
   } catch (error) {
-    warn(error);
+    giveUp(error);
   }
 }

@@ -1,4 +1,4 @@
-// Replaces methods of RivetKit's native module, and names the types that all wrappers share.
+// Replaces methods of RivetKit's native module, and has the types and helpers that all wrappers share.
 
 /** @typedef {any} Native An object or class of RivetKit's native module. */
 /** @typedef {(this: Native, ...args: any[]) => any} Method */
@@ -26,6 +26,9 @@ export function wrap(type, names, wrapper) {
     };
   }
 }
+
+/** @type {(text: string) => void} */
+export const warn = (text) => console.error(`clinch: warning: ${text}`);
 
 /**
  * @param {string} text
