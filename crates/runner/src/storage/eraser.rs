@@ -1,9 +1,9 @@
 //! Erases deleted rows from the pages of a commit, and names the stored pages that still have some. It works for the SQLite of any runner.
 //!
 //! Invariant: only bytes that SQLite never reads are changed, so the runner may keep its own pages.
-//! It may then write the last page of a row again, with the erased bytes and without the row's other pages. So the links to such pages are
-//! kept. They stay true, because only this generation commits, and a commit writes a page, lists it as free, or shrinks the database before
-//! that page loses its role.
+//! A commit can have pages that are no longer in use, such as those of a rolled-back savepoint, so a link in it proves nothing. The last
+//! page of a row is cut only if the true link to it must be among the known ones, and then at the furthest end that any of them gives.
+//! The runner may write such a page again, with the erased bytes and without the row's other pages. So the links to it are kept.
 //! Not here: writing those stored pages, and the dictionary (`patches`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,15 +52,17 @@ impl Eraser {
         self.free.contains(&number) || self.size.is_some_and(|size| number > size)
     }
 
-    /// Takes some pages of the commit, or all with the new number of pages. Returns further pages that the commit must write as zeros.
-    pub(super) fn erase(&mut self, pages: &mut [Page], size: Option<u32>) -> Vec<u32> {
+    /// Takes some pages of the commit, or all. Returns further pages that the commit must write as zeros.
+    pub(super) fn erase(&mut self, pages: &mut [Page], is_whole: bool) -> Vec<u32> {
         for (number, page) in &mut *pages {
             wipe(page);
             self.survey.note(*number, page);
             self.written.insert(*number);
         }
-        let Some(size) = size else { return Vec::new() };
-        let mut ends = self.ends(size);
+        if !is_whole {
+            return Vec::new();
+        }
+        let mut ends = self.ends();
         for (number, page) in pages {
             if let Some(end) = ends.remove(number) {
                 page[end..].fill(0);
@@ -73,36 +75,35 @@ impl Eraser {
         emptied
     }
 
-    fn ends(&mut self, size: u32) -> BTreeMap<u32, usize> {
-        // A vacuum moves and drops pages without listing them as free.
-        if self.size.is_some_and(|before| size < before) {
-            self.survey.retain(&self.written);
-        }
-        let mut ends = self.survey.ends();
-        ends.retain(|number, end| {
-            self.written.contains(number) || (*end == 0 && !self.free.contains(number))
+    /// Whether the survey has the true link to this page, if it is the last one of a row. SQLite writes all pages of a new row and its
+    /// cell in one transaction. Only `auto_vacuum` gives a page to a row that exists.
+    fn knows_link_to(&self, number: u32) -> bool {
+        !self.survey.has_auto_vacuum() && (self.was_unused(number) || self.kept.1.contains(&number))
+    }
+
+    fn ends(&self) -> BTreeMap<u32, usize> {
+        let (mut ends, free) = (self.survey.ends(), self.survey.free());
+        ends.retain(|number, end| match self.written.contains(number) {
+            true => free.contains_key(number) || self.knows_link_to(*number),
+            false => *end == 0 && !self.free.contains(number),
         });
         ends
     }
 
     /// The commit is done, and the database has so many pages.
     pub(super) fn end_commit(&mut self, size: u32) -> Leftovers {
-        let (mut ends, free) = (
-            self.ends(size),
-            BTreeSet::from_iter(self.survey.free().into_keys()),
-        );
+        let (mut ends, free) = (self.ends(), BTreeSet::from_iter(self.survey.free().into_keys()));
         ends.retain(|number, _| *number <= size);
+        let mut lasts = Vec::from_iter(self.cut.iter().chain(ends.keys()).copied());
+        lasts.retain(|number| !free.contains(number));
+        if !self.survey.has_auto_vacuum() {
+            lasts.extend(&self.kept.1);
+        }
         let freed = &free - &self.free;
         match free.is_empty() {
             true => self.free.retain(|number| !self.written.contains(number)),
             false => self.free = free.into_iter().take(FREE_MAX).collect(),
         }
-        let cut = self
-            .cut
-            .iter()
-            .chain(ends.keys())
-            .filter(|number| !self.free.contains(number));
-        let lasts = Vec::from_iter(cut.chain(&self.kept.1).copied());
         (self.kept, self.size) = (self.survey.chains(&lasts, KEPT_MAX), Some(size));
         (self.survey, self.written, self.cut) = Default::default();
         Leftovers { ends, freed }

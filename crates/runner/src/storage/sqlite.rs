@@ -193,7 +193,7 @@ impl Sqlite {
     ) -> Result<Vec<Vec<Page>>, StoreError> {
         pages.iter().try_for_each(check_page)?;
         let emptied = match self.erases {
-            true => self.eraser.erase(&mut pages, size),
+            true => self.eraser.erase(&mut pages, size.is_some()),
             false => Vec::new(),
         };
         let patched = match self.may_patch {

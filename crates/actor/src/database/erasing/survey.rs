@@ -5,7 +5,7 @@
 //! A transaction's survey may begin with some [chains](Survey::chains) of the one before it.
 //! Invariant: only links between noted pages count, and each note is of the current content of its page.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::tree::{MAGIC, OVERFLOW_BYTES, Tree};
 use super::{PAGE, number_at};
@@ -39,6 +39,7 @@ struct Chain {
 #[derive(Default, Clone)]
 pub struct Survey {
     first_list: u32,
+    has_auto_vacuum: bool,
     pages: BTreeMap<u32, Noted>,
 }
 
@@ -55,6 +56,7 @@ impl Survey {
         if number == 1 {
             let is_known = tree.is_some() && page.starts_with(MAGIC);
             self.first_list = number_at::<4>(page, 32).filter(|_| is_known).unwrap_or(0) as u32;
+            self.has_auto_vacuum = number_at::<4>(page, 52) != Some(0);
         }
         match tree.map(|tree| Vec::from_iter(tree.cells.iter().filter_map(|cell| cell.overflow))) {
             Some(overflows) if overflows.is_empty() => self.pages.remove(&number),
@@ -105,9 +107,9 @@ impl Survey {
         ends
     }
 
-    /// Forgets the notes of all other pages.
-    pub fn retain(&mut self, pages: &BTreeSet<u32>) {
-        self.pages.retain(|number, _| pages.contains(number));
+    /// Whether page 1 is noted, and says that SQLite moves pages to shrink the file.
+    pub fn has_auto_vacuum(&self) -> bool {
+        self.has_auto_vacuum
     }
 
     /// A survey with only the links that lead to these last pages of rows, and those of them that it has. Of the pages in their order, it

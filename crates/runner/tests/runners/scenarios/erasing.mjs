@@ -1,4 +1,4 @@
-// Rows that a TypeScript actor has deleted are in no export and no full backup.
+// Rows that a TypeScript actor has deleted are in no export and no full backup, and all other rows stay whole.
 import { readFileSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { zstdDecompressSync } from "node:zlib";
@@ -53,7 +53,8 @@ const erases = (options) => async (t) => {
 	await check();
 	// These commits are staged.
 	await sql("INSERT INTO items VALUES (replace(hex(zeroblob(200000)), '00', '<row300>'))");
-	await sql("UPDATE items SET value = replace(hex(zeroblob(150001)), '00', '<row301>') WHERE value GLOB '<row300>*'");
+	await sql("INSERT INTO items VALUES (replace(hex(zeroblob(150001)), '00', '<row301>'))");
+	await drop("300");
 	await drop("20[0-3]");
 	await check();
 
@@ -69,7 +70,41 @@ const erases = (options) => async (t) => {
 	await check();
 };
 
+const filled = (bytes) => `printf('%.*c', ${bytes}, 'x')`;
+const rows = (table, count, bytes) =>
+	`INSERT INTO ${table} WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ${count}) SELECT ${filled(bytes)} FROM n`;
+const TABLES = ["drafts", "files", "padding"].map((table) => `CREATE TABLE ${table} (text)`);
+const transaction = (...statements) => ["BEGIN", ...statements, "COMMIT"].join(";");
+
+/** In each of these, a commit has a page that is no longer in use, and whose link leads to the last page of a row of `files`. */
+const STALE_LINKS = {
+	vacuum: [
+		...["PRAGMA auto_vacuum = FULL", "VACUUM", ...TABLES.slice(0, 2), rows("drafts", 1, 4570), rows("files", 1, 30_000), rows("drafts", 2, 3000)],
+		transaction("DELETE FROM drafts WHERE rowid = 1", `INSERT INTO drafts (rowid, text) VALUES (1, ${filled(4200)})`),
+		"DELETE FROM drafts",
+	],
+	savepoint: [
+		...["PRAGMA cache_size = 20", ...TABLES, rows("files", 30, 4570), rows("padding", 100, 3000)],
+		transaction("SAVEPOINT s", rows("drafts", 20, 3000), "DELETE FROM files", rows("drafts", 3, 4200), "UPDATE padding SET text = upper(text)", "ROLLBACK TO s"),
+	],
+};
+
+async function keepsLiveRows(t) {
+	await t.cluster.untilRunners(0);
+	const runner = await t.runner(1, { actors: "engine" });
+	const key = unique();
+	const sql = (name, statement) => t.cluster.gateway.call("books", key + name, "sql", statement);
+	const lengths = () => Promise.all(Object.keys(STALE_LINKS).map((name) => sql(name, "SELECT DISTINCT length(text) AS bytes FROM files")));
+	for (const [name, statements] of Object.entries(STALE_LINKS)) {
+		for (const statement of statements) assert.equal(await sql(name, statement), []);
+	}
+	await runner.process.end("SIGKILL");
+	await t.runner(1, { actors: "engine" });
+	assert.equal(await until("the actors", lengths), [[{ bytes: 30_000 }], [{ bytes: 4570 }]]);
+}
+
 const scenarios = {
+	"no live row is cut by a link from an unused page": keepsLiveRows,
 	"by the SQLite of the runner": erases({}),
 	"by the SQLite of the node": erases({ isWasm: true, isPlain: true, variables: WASM_VARIABLES }),
 };
