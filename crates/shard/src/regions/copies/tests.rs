@@ -8,14 +8,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use clinch_seams::NodeRng;
 use clinch_storage::{Batch, BatchBuilder, GroupId, MemoryGroup};
-use clinch_types::{ActorId, Key, RegionId, ShardId, Slot, WallMs, codec};
+use clinch_types::{
+    ActorId, CallMeta, CallReply, Key, RegionId, RequestId, SessionId, ShardId, Slot, WallMs, codec,
+};
 
 use super::store::CopyStore;
 use super::upkeep::Upkeep;
 use super::{CopyFilter, CopyMark, CopyPart, Page, Row, Wanted, store_part};
 use crate::Provisional;
+use crate::calls::dedup::WINDOW;
 use crate::store::commit::Commit;
-use crate::store::keys::{self, ActorRecord, KeyHash, copied};
+use crate::store::keys::{self, ActorRecord, DedupRecord, KeyHash, copied};
 
 const SOURCE: ShardId = ShardId(7);
 
@@ -319,4 +322,43 @@ fn copy_that_lacks_keys_gets_them_back() {
         let found = reader.get(&copied(&key)).expect("a readable store");
         assert_eq!(found.as_deref(), Some(&id.as_bytes()[..]));
     }
+}
+
+#[test]
+fn copy_keeps_only_the_last_answer_of_a_queue_of_sends_for_long() {
+    let key = |session, seq| {
+        let session = SessionId(session);
+        copied(&keys::dedup(RequestId { session, seq }))
+    };
+    let record = DedupRecord {
+        at: WallMs(1),
+        long: true,
+        reply: CallReply {
+            meta: CallMeta {
+                actor: ActorId::default(),
+                shard: SOURCE,
+                epoch: Default::default(),
+                version: Default::default(),
+                created: false,
+            },
+            output: Vec::new(),
+        },
+    };
+    let (group, mut batch) = (MemoryGroup::new(GroupId(1)), BatchBuilder::new());
+    let all = Vec::from_iter((1..=300).map(|seq| key(1, seq)).chain([key(2, 1)]));
+    for key in &all {
+        batch.put(key, &codec::encode(&record).expect("a small record"));
+    }
+    group.apply(batch.finish()).expect("a sound batch");
+    let reader = group.reader();
+    let mut commit = Commit::new(Arc::default(), Arc::new(Provisional::new(reader.clone())));
+    Upkeep::default()
+        .step(&reader, &mut commit, WallMs(2).after(WINDOW))
+        .expect("a readable store");
+    group.apply(commit.cut()).expect("a sound batch");
+    let is_kept = |key: &Vec<u8>| reader.get(key).expect("a readable store").is_some();
+    assert_eq!(
+        Vec::from_iter(all.into_iter().filter(is_kept)),
+        [key(1, 300), key(2, 1)]
+    );
 }

@@ -71,9 +71,18 @@ impl Upkeep {
     fn expire_answers(&mut self, reader: &GroupReader, commit: &mut Commit, now: WallMs) -> io::Result<()> {
         let rows = self.answers.next(reader, RecordKind::Answer)?;
         self.again_at = rows.is_empty().then(|| Instant::now() + EXPIRE_EVERY);
-        for (key, record) in rows {
-            let record: DedupRecord = codec::decode(&record).map_err(io::Error::other)?;
-            let window = if record.long { WINDOW_LONG } else { WINDOW };
+        let session = |key: &[u8]| keys::parse_dedup(&key[1..]).map(|request| request.session);
+        for (at, (key, record)) in rows.iter().enumerate() {
+            let record: DedupRecord = codec::decode(record).map_err(io::Error::other)?;
+            // Only the sends of a queue share a session and the long window, and the answer to one settles all earlier ones.
+            let is_settled = rows
+                .get(at + 1)
+                .is_some_and(|(next, _)| session(next) == session(key));
+            let window = if record.long && !is_settled {
+                WINDOW_LONG
+            } else {
+                WINDOW
+            };
             if record.at.after(window) < now {
                 commit.write(key.to_vec(), Write::Delete);
             }
