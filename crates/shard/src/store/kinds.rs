@@ -163,7 +163,7 @@ pub(crate) enum OnMove {
     SendOne,
     /// All under the id of the actor are sent, and deleted here.
     SendAll,
-    /// All under the key of the actor are sent, and deleted here. They do not count towards the limit of records.
+    /// All under the key of the actor are sent. Those of earlier actors with that key also stay here. They do not count towards the limit of records.
     SendByKey,
     /// It is sent with its [`RecordKind::ScheduleIndex`], and deleted here.
     SendWithIndex,

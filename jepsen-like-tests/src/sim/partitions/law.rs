@@ -189,8 +189,14 @@ pub fn keyed_retries_count_once(seed: u64) -> anyhow::Result<()> {
     let regions = &mut Regions::start(seed, NAMES.len(), 1)?;
     for (home, key) in NAMES.into_iter().enumerate() {
         let next = (home + 1) % NAMES.len();
+        let mut first_id = None;
         for (creator, count) in [(home, 7), (next, 1)] {
             regions.served(creator, request(key, "add", &json!([count])))?;
+            if first_id.is_none() {
+                let lookup = HttpRequest::get(&format!("/actors?name=courier&key={key}"));
+                let found = regions.served(home, lookup)?;
+                first_id = found["actors"][0]["actor_id"].as_str().map(str::to_owned);
+            }
             for region in (0..NAMES.len()).cycle().take(2 * NAMES.len()) {
                 let finish = request(key, "finish", &json!([])).header("idempotency-key", "once");
                 let last = regions.served(region, finish)?;
@@ -202,6 +208,13 @@ pub fn keyed_retries_count_once(seed: u64) -> anyhow::Result<()> {
                 regions.sim.advance(Duration::from_millis(300));
             }
         }
+        let path = format!("/gateway/{}/action/finish", first_id.context("no id")?);
+        let by_id = HttpRequest::new("POST", &path).json(json!({ "args": [] }));
+        let last = regions.served(next, by_id.header("idempotency-key", "once"));
+        ensure!(
+            last.context("a retry by id")?["output"] == 7,
+            "a retry by id has run again"
+        );
         let found = regions.served(home, request(key, "home", &json!([])))?;
         ensure!(
             found["output"] == next && count_of(regions, home, key)? == 1,

@@ -22,6 +22,7 @@ use crate::regions::moves::{
     self, BYTES_MAX, MoveNote, MovedRecords, OutgoingMove, ROWS_MAX, Reported, Step,
 };
 use crate::shard::Shard;
+use crate::store::keyed::KeyedRecord;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::store::kinds::RecordKind;
 use crate::store::page_records;
@@ -402,8 +403,11 @@ impl Shard {
         if let Some((_, record)) = rows.first() {
             self.moves.note_moved_away(id, to, record.clone());
         }
-        for (key, _) in &rows {
-            self.commit.delete(key.clone());
+        for (key, value) in &rows {
+            // A retry by the id of an earlier actor with this key still comes to this region.
+            if !RecordKind::KeyedAnswer.has(key) || KeyedRecord::read(value)?.meta.actor == id {
+                self.commit.delete(key.clone());
+            }
         }
         self.copies().keep_as_copy(rows)?;
         self.commit.delete(keys::move_out(id));
