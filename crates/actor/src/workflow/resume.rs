@@ -18,7 +18,7 @@ use super::replay::{Execution, Output};
 use super::run::Run;
 use crate::{Error, Kv, Turn};
 
-/// Replays that search for the operations to open. The newest are tried first, and any others stay failed.
+/// Replays that search for the operations to open. Failures that they do not reach stay failed.
 const REPLAYS_MAX: usize = 48;
 /// Names in each list of a [`Plan`].
 const NAMES_MAX: usize = 100;
@@ -125,9 +125,10 @@ impl<'a> FailedRun<'a> {
         if self.history.iter().any(|(_, record)| record.kind == Kind::Undo) {
             return Err(UNDONE.to_owned());
         }
-        let (output, has_undos) = self.replay(&[])?;
+        let (output, execution) = self.replay(&[])?;
+        let state = execution.run.state();
         // Before layout 8, a step of `on_failure` has no record while it runs.
-        if has_undos && self.head.is_cause.0.is_none() {
+        if !state.undos.is_empty() && self.head.is_cause.0.is_none() {
             return Err("its steps of `on_failure` may have begun".to_owned());
         }
         if !matches!(output, Some(Err(_))) {
@@ -139,7 +140,11 @@ impl<'a> FailedRun<'a> {
         }));
         failed.sort_by_key(|(_, record)| record.position);
         let failed = Vec::from_iter(failed.into_iter().map(|(path, _)| path.as_str()));
-        let (mut groups, mut open) = (vec![&failed[..]], Vec::new());
+        // Each tolerated failure costs replays, so those at the end of their branch are tried first.
+        let ends = state.ends_of_branches();
+        let (last, earlier): (Vec<_>, Vec<_>) = failed.iter().partition(|path| ends.contains(**path));
+        let (mut groups, mut open) = (vec![&earlier[..], &last[..]], Vec::new());
+        groups.retain(|group| !group.is_empty());
         for _ in 0..REPLAYS_MAX {
             let Some(group) = groups.pop() else { break };
             let tried = [group, &open].concat();
@@ -149,6 +154,7 @@ impl<'a> FailedRun<'a> {
                 groups.extend(group.chunks(group.len().div_ceil(2)));
             }
         }
+        open.sort_by_key(|path| self.history.get(path).map(|record| record.position));
         match open.is_empty() {
             false => Ok(open),
             true => Err(FOLLOWED.to_owned()),
@@ -185,15 +191,14 @@ impl<'a> FailedRun<'a> {
         changed.collect()
     }
 
-    /// Replays the run with these operations open. Returns its output if it ends, and whether it has declared steps of `on_failure`.
-    fn replay(&self, open: &[&str]) -> Result<(Option<Output>, bool), String> {
+    /// Replays the run with these operations open. Returns its output if it ends, and the execution.
+    fn replay(&self, open: &[&str]) -> Result<(Option<Output>, Execution), String> {
         let mut history = self.history.clone();
         for (path, record) in self.opened(open) {
             history.insert(path, record, 0);
         }
         let mut execution = Execution::new(Run::new(self.workflow, self.head, history));
         let output = execution.replay(self.workflow, self.head, &self.arguments)?;
-        let has_undos = !execution.run.state().undos.is_empty();
-        Ok((output, has_undos))
+        Ok((output, execution))
     }
 }

@@ -69,6 +69,19 @@ impl Payer {
             .map(drop)
     }
 
+    /// In each branch, a failure is tolerated.
+    #[workflow]
+    async fn payroll(w: Flow<Self>) -> Result<()> {
+        let w = &w;
+        let branch = |number: u32| async move {
+            pay(w, format!("wage {number}")).await?;
+            let mail = w.step(format!("mail {number}"), |s| outside("mail", s.key()));
+            let _tolerated = mail.attempts(1).await;
+            pay(w, format!("book {number}")).await
+        };
+        w.join_all((0..60).map(branch)).await.map(drop)
+    }
+
     #[workflow]
     async fn timed(w: Flow<Self>, is_undone: bool) -> Result<()> {
         pay(&w, "first").await?;
@@ -189,6 +202,16 @@ async fn resume_opens_the_last_failure_of_each_branch_and_no_handled_one() {
     again.sort();
     assert_eq!(again, ["bank b", "bank d", "fast", "fast"]);
     assert_eq!(effects().len(), before + 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn resume_finds_one_failure_among_many_tolerated_ones() {
+    let (_engine, payer) = start(&[["mail"; 59].as_slice(), &["wage 0"]].concat());
+    payer.payroll().await.unwrap_err();
+    let before = called().len();
+    assert!(payer.payroll_run().resume().await.unwrap());
+    payer.payroll_run().result().await.unwrap();
+    assert_eq!(called().split_off(before), ["wage 0", "mail", "book 0"]);
 }
 
 #[tokio::test(start_paused = true)]
