@@ -21,7 +21,7 @@ pub(super) struct Args {
     /// Say what would run, but change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Fail if only a new run is possible
+    /// Fail if only a new run is possible, or, without --yes, if calls would be repeated
     #[arg(long, conflicts_with = "new_run")]
     continue_only: bool,
     /// Start a new run of a failed Rust workflow, although it could continue
@@ -108,7 +108,8 @@ impl Plan {
         )));
         if self.may_repeat_calls {
             say(
-                "warning: the unfinished step began more than 24 hours ago, so the calls of actors that it has made take effect again",
+                "warning: the unfinished step began more than 24 hours ago, so the calls of actors that it has made take effect again, \
+                 and a workflow that it has started begins a new run",
             );
         }
     }
@@ -136,8 +137,14 @@ impl Args {
                 "nothing was changed: without --continue-only, the command starts a new run",
             ));
         }
+        let may_repeat_calls = new_run.is_none() && plan.as_ref().is_some_and(|plan| plan.may_repeat_calls);
+        if may_repeat_calls && self.continue_only && !self.yes {
+            return Err(Failure::failed(
+                "nothing was changed: check what the unfinished step has done, then add --yes",
+            ));
+        }
         let repeated = new_run.map_or(&[][..], |plan| &plan.repeated);
-        let more = json!({ "new_run": new_run.is_some(), "repeated": repeated });
+        let more = json!({ "new_run": new_run.is_some(), "repeated": repeated, "may_repeat_calls": may_repeat_calls });
         if self.dry_run {
             return match plan.is_some() || run.listed.is_some() {
                 true => run.print("nothing was changed: this is a dry run", false, more),
@@ -146,10 +153,7 @@ impl Args {
         }
         let question = match new_run {
             Some(_) => (!repeated.is_empty()).then_some("Start a new run?"),
-            None => plan
-                .as_ref()
-                .filter(|plan| plan.may_repeat_calls)
-                .map(|_| "Continue the run?"),
+            None => may_repeat_calls.then_some("Continue the run?"),
         };
         if let Some(question) =
             question.filter(|_| !self.yes && stdin().is_terminal() && stdout().is_terminal())
