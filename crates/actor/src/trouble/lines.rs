@@ -1,6 +1,6 @@
 //! The log lines about failures and stuck turns.
 //!
-//! Invariant: their number in each [`WINDOW`] is limited, and a line says so before the first one is left out.
+//! Invariant: of those that ask for [room](Lines::take), the number in each [`WINDOW`] is limited, and a line says so before the first one is left out.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -150,6 +150,15 @@ impl<'a> Failure<'a> {
             called: "",
         }
     }
+
+    /// Whether its line is needed to look up a caller's reference, or to find work that is not tried again.
+    fn is_known_only_from_the_log(&self) -> bool {
+        !self.reference.is_empty()
+            || matches!(
+                self.kind,
+                Kind::Schedule | Kind::Workflow | Kind::Parked | Kind::Background
+            )
+    }
 }
 
 /// See the module. Cheap to clone.
@@ -208,7 +217,10 @@ impl Troubles {
     pub fn count(&self, who: &Who, failure: Failure<'_>) {
         let mut state = self.0.lock();
         state.of_type(&who.name).failures[failure.kind as usize] += 1;
-        let room = state.lines.take((&who.name, failure.action, failure.error));
+        let room = match failure.is_known_only_from_the_log() {
+            true => Room::Free,
+            false => state.lines.take((&who.name, failure.action, failure.error)),
+        };
         drop(state);
         room.failed(who, &failure);
     }
