@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_storage::messages::{self, Appended, Candidacy, Message};
 use clinch_storage::raft::{EntryPayload, LogId, Snapshot, SnapshotMeta, Vote, log_id, term_of};
-use clinch_storage::{GroupId, SnapshotData, SnapshotSink, Space, Storage, TypeConfig};
+use clinch_storage::{GroupId, SnapshotData, SnapshotSink, Space, Storage, TypeConfig, Verification};
 use clinch_transport::{
     Class, InStream, Inbound, InboundStream, PeerId, Refusal, RefusalCode, Transport, TransportError,
 };
@@ -546,6 +546,9 @@ async fn append(
     if !rpc.entries.is_empty() && storage.awaits_purge(group) {
         fp!("append.log_full");
         return Err("the log of this replica is full until its next checkpoint".to_owned());
+    }
+    if !Verification::has_room(storage, group) && has_writes() {
+        return Err("this replica takes no more writes until it has verified its store".to_owned());
     }
     let compared = returning::compare(replica, (storage, group), cluster, rpc.vote).await;
     compared.map_err(|e| e.to_string())?;

@@ -104,6 +104,27 @@ fn g10_a_node_that_verifies_goes_on_confirming_when_it_can_apply_no_more() -> an
 }
 
 #[test]
+fn g10_a_node_that_verifies_takes_only_the_writes_that_it_may_keep_in_memory() -> anyhow::Result<()> {
+    let mut sim = start(4)?;
+    probe::lower_limits(Some(Box::new(|name| match name {
+        "storage.large_bytes" => 1,
+        "verification.log_bytes" => 4 << 10,
+        _ => usize::MAX,
+    })));
+    let verified_at = sim.now() + Duration::from_secs(40);
+    restart_slowly(&mut sim, 0, Duration::from_secs(40))?;
+    sim.advance(Duration::from_secs(4));
+    for _ in 0..20 {
+        add_to_all(&mut sim)?;
+    }
+    sim.kill(2);
+    assert!(sim.now() < verified_at - Duration::from_secs(20));
+    assert_eq!(add_to_all(&mut sim)?, 22 * 12);
+    assert!(sim.now() >= verified_at, "it has confirmed a further write");
+    Ok(())
+}
+
+#[test]
 fn g10_nodes_that_all_verify_serve_when_they_have_passed() -> anyhow::Result<()> {
     let mut sim = start(2)?;
     (0..3).try_for_each(|node| restart_slowly(&mut sim, node, Duration::from_secs(20)))?;

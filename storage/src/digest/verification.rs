@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use clinch_types::{fp, limit};
 use tokio::sync::watch;
@@ -16,6 +16,7 @@ use super::Digest;
 use super::startup::{add_stored_groups, read_group, read_groups};
 use crate::machine::applied::Applied;
 use crate::machine::keys;
+use crate::node_meta::NodeMeta;
 use crate::storage::Core;
 use crate::{Driver, GroupId, Storage, place, snapshot};
 
@@ -35,6 +36,19 @@ struct Shared {
     /// As `outcome`, for each read.
     has_passed: AtomicBool,
     outcome: watch::Sender<Option<Result<(), String>>>,
+    /// The bytes in the logs of the shards when it began.
+    logged_before: AtomicU64,
+}
+
+/// The note of an orderly stop. It names the run, because an earlier release may run in between, and leaves it as it is.
+fn note_of(meta: &NodeMeta) -> Vec<u8> {
+    [vec![1], meta.get("incarnation").unwrap_or_default()].concat()
+}
+
+fn logged_of_shards(core: &Core) -> u64 {
+    let groups = core.log.groups().into_iter();
+    let shards = groups.filter(|group| *group != GroupId::CONTROL);
+    shards.map(|shard| core.log.bytes(shard)).sum()
 }
 
 impl Verification {
@@ -42,6 +56,7 @@ impl Verification {
         Self(Arc::new(Shared {
             has_passed: has_passed.into(),
             outcome: watch::Sender::new(has_passed.then_some(Ok(()))),
+            logged_before: AtomicU64::new(0),
         }))
     }
 
@@ -53,6 +68,17 @@ impl Verification {
     /// Whether the store may be read and written.
     pub fn has_passed(&self) -> bool {
         self.0.has_passed.load(Ordering::Acquire)
+    }
+
+    /// Whether a group may take further entries. openraft reads them into memory, where they stay until the store has passed.
+    pub fn has_room(storage: &Storage, group: GroupId) -> bool {
+        let core = &storage.core;
+        if core.verification.has_passed() || group == GroupId::CONTROL {
+            return true;
+        }
+        let before = core.verification.0.logged_before.load(Ordering::Relaxed);
+        let most = core.options.waiting_bytes_max as usize;
+        logged_of_shards(core).saturating_sub(before) / 2 < limit!("verification.log_bytes", most) as u64
     }
 
     /// Waits for the end.
@@ -86,7 +112,10 @@ impl Verification {
         }
         core.blocking(|| match core.store.bytes()? {
             bytes if bytes < limit!("storage.large_bytes", LARGE_BYTES) as u64 => Ok(()),
-            _ => storage.node_meta_put(STOPPED, &[1]),
+            _ => {
+                let note = note_of(&core.meta.lock());
+                storage.node_meta_put(STOPPED, &note)
+            }
         })
     }
 
@@ -112,7 +141,7 @@ impl Later {
     /// Decides whether this start verifies later, and then verifies the control group. A note of an orderly stop counts only once.
     pub(crate) fn decide(core: &Core, is_log_sound: bool) -> io::Result<Option<(Self, Digest)>> {
         let mut meta = core.meta.lock();
-        if meta.get(STOPPED).is_none_or(|note| note.is_empty()) {
+        if meta.get(STOPPED) != Some(note_of(&meta)) {
             return Ok(None);
         }
         meta.put_all(&*core.disk, &[(STOPPED, &[])])?;
@@ -149,6 +178,8 @@ impl Later {
     /// Verifies the groups beside the other work of the node. Gives up when the storage is dropped.
     pub(crate) fn spawn(self, core: Arc<Core>) -> io::Result<()> {
         fp!("verification.deferred");
+        let logged_before = &core.verification.0.logged_before;
+        logged_before.store(logged_of_shards(&core), Ordering::Relaxed);
         if core.options.driver == Driver::Thread {
             let (thread, span) = (std::thread::Builder::new(), tracing::Span::current());
             let work = move || span.in_scope(|| self.run(&core));

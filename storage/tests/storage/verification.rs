@@ -143,3 +143,14 @@ async fn a_crash_a_single_node_a_small_store_and_a_damaged_control_group_verify_
     assert!(!subject.restart(true));
     assert_eq!(subject.storage.needs_rebuild(), [GroupId::CONTROL]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn note_of_a_stop_does_not_count_after_a_run_that_has_left_it() {
+    let mut subject = Subject::new(true, true).await;
+    subject.storage.node_meta_put("incarnation", &[1]).unwrap();
+    assert!(subject.restart(true));
+    assert!(Verification::conclude(&subject.storage).await);
+    Verification::note_stop(&subject.storage).unwrap();
+    subject.storage.node_meta_put("incarnation", &[2]).unwrap();
+    assert!(!subject.restart(false));
+}
