@@ -10,6 +10,7 @@ mod verifying;
 
 use std::time::Duration;
 
+use clinch_test_support::HttpRequest;
 use jepsen_like_tests::sim::for_each_seed;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -86,6 +87,14 @@ fn probe_does_not_allow_to_stop_one_of_two_nodes() -> anyhow::Result<()> {
     view.get(READY)?;
     let refusal = view.get(MAY_STOP).unwrap_err().to_string();
     assert!(refusal.contains("no node can be stopped"), "{refusal}");
+    let node = site.sim.node(0).expect("a running node");
+    site.sim.wait(site.sim.machine(0), async move {
+        let one_replica =
+            HttpRequest::new("PUT", "/cluster/settings").json(serde_json::json!({ "replicas": 1 }));
+        one_replica.send(node.dial()).await.map(drop)
+    })??;
+    site.sim.advance(Duration::from_secs(20));
+    site.views(&[0], &[MAY_STOP]).remove(0).get(MAY_STOP)?;
     healthy(1, 1, Addressing::Ips).map(drop)
 }
 

@@ -53,7 +53,7 @@ impl NodeBackend {
             .shards
             .iter()
             .filter(|(shard, _)| state.region_of(**shard) == region);
-        (nodes.count() == 2 || shards.any(|(_, at)| at.actual.len() == 2)).then(|| {
+        ((nodes.count() == 2 && state.settings.replicas > 1) || shards.any(|(_, at)| at.actual.len() == 2)).then(|| {
             "no node can be stopped without stopping shards: that takes three nodes and three replicas. To restart one anyway, wait for \
              /ready?shards=all"
                 .to_owned()
