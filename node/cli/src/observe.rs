@@ -40,6 +40,9 @@ pub(super) fn begin(default: &str, is_node: bool) -> Outcome<Spans> {
     match clinch_server::otlp::layer() {
         Ok(Some((layer, export))) => {
             all.with(layer).init();
+            if is_node {
+                say("this node exports traces, because an OTEL_EXPORTER_OTLP variable names a collector");
+            }
             let export = Some(export);
             return Ok(Spans { export });
         }

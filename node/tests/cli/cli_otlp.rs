@@ -297,3 +297,17 @@ async fn endpoint_that_a_node_cannot_use_gets_a_warning_and_stops_no_command() {
     let output = run_command(status, PATIENCE);
     assert!(output.status.success() && !text(&output.stderr).contains("traces"));
 }
+
+#[test]
+fn node_says_that_it_exports_traces_unless_the_exporter_is_none() {
+    for (exporter, exports) in [("otlp", true), ("none", false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let variables = [
+            ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:1"),
+            ("OTEL_TRACES_EXPORTER", exporter),
+        ];
+        let node = Misbehaving::start(dir.path(), dir.path().join("log"), &variables);
+        let log = node.node.stderr();
+        assert_eq!(log.contains("this node exports traces"), exports, "{log}");
+    }
+}

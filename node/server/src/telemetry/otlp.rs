@@ -68,7 +68,8 @@ pub struct Export {
 
 /// A layer that collects the spans of turns and no others, and the export that sends them. `None` if no variable names
 /// a collector. These standard variables are supported: `OTEL_EXPORTER_OTLP_ENDPOINT`, `.._TRACES_ENDPOINT`,
-/// `.._HEADERS`, `OTEL_SERVICE_NAME` (default: `clinch`), `OTEL_RESOURCE_ATTRIBUTES`, `OTEL_TRACES_SAMPLER`, `OTEL_SDK_DISABLED`.
+/// `.._HEADERS`, `OTEL_SERVICE_NAME` (default: `clinch`), `OTEL_RESOURCE_ATTRIBUTES`, `OTEL_TRACES_SAMPLER`, `OTEL_SDK_DISABLED`,
+/// and `OTEL_TRACES_EXPORTER=none`.
 ///
 /// # Errors
 /// When the address of the collector does not begin with `http://`. For TLS, run a collector next to the node that
@@ -81,7 +82,8 @@ where
     let Some((name, endpoint)) = ENDPOINTS.iter().find_map(|name| Some((*name, set(name)?))) else {
         return Ok(None);
     };
-    if set("OTEL_SDK_DISABLED").is_some_and(|text| text.eq_ignore_ascii_case("true")) {
+    let is = |name: &str, value: &str| set(name).is_some_and(|text| text.trim().eq_ignore_ascii_case(value));
+    if is("OTEL_SDK_DISABLED", "true") || is("OTEL_TRACES_EXPORTER", "none") {
         return Ok(None);
     }
     anyhow::ensure!(
