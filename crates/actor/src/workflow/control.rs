@@ -185,11 +185,19 @@ fn end_pauses(turn: &Arc<Turn>, name: &str) -> Result<bool, Error> {
 /// Opens the failed operations of a run again.
 fn reopen(turn: &Arc<Turn>, workflow: &Workflow, head: &Head) -> Result<(), Error> {
     let name = &*workflow.run;
-    let changes = FailedRun::read(turn, workflow, head)?.changes().map_err(|why| {
-        let message =
-            format!("{name} cannot continue: {why}. Only a new run is possible, which repeats all steps");
-        Error::new(GROUP, "cannot_resume", message)
-    })?;
+    let changes = FailedRun::read(turn, workflow, head)?
+        .changes()
+        .map_err(|obstacle| {
+            let (code, remedy) = match obstacle.is_undecided {
+                true => ("too_many_failures", "Ask for a new run"),
+                false => ("cannot_resume", "Only a new run is possible"),
+            };
+            let message = format!(
+                "{name} cannot continue: {}. {remedy}, which repeats all steps",
+                obstacle.why
+            );
+            Error::new(GROUP, code, message)
+        })?;
     changes.into_iter().try_for_each(|(path, record)| {
         turn.record(Effect::Kv(
             records::record_key(name, &path),

@@ -6,7 +6,7 @@
 //! The rules here choose the salt so that a step which a restore repeats chooses the same one. They are frozen: a test fixes the keys.
 //! Not here: the causes of runs and messages (`context::causes`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use clinch_types::{Trailing, hash_128};
@@ -209,17 +209,6 @@ impl State {
         one.iter()
             .zip(other)
             .any(|(one, other)| one.0 == other.0 && one.1 != other.1)
-    }
-
-    /// The path of the last operation of each branch.
-    pub(super) fn ends_of_branches(&self) -> BTreeSet<&str> {
-        let mut ends = BTreeMap::new();
-        for (path, record) in self.history.iter() {
-            let operation = (record.position, path.as_str());
-            let end = ends.entry(self.branches.get(path)).or_insert(operation);
-            *end = operation.max(*end);
-        }
-        ends.into_values().map(|(_, path)| path).collect()
     }
 
     /// The path of the innermost loop around an operation.

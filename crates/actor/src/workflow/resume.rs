@@ -18,8 +18,9 @@ use super::replay::{Execution, Output};
 use super::run::Run;
 use crate::{Error, Kv, Turn};
 
-/// Replays that search for the operations to open. Failures that they do not reach stay failed.
-const REPLAYS_MAX: usize = 48;
+/// Records that are replayed in the search for the operations to open: 48 replays of the longest run. The newest are tried first, and
+/// any that the search does not reach stay failed.
+const REPLAYED_MAX: usize = 480_000;
 /// Names in each list of a [`Plan`].
 const NAMES_MAX: usize = 100;
 /// How long an actor remembers the calls of a step.
@@ -29,6 +30,24 @@ const UNDONE: &str = "its steps of `on_failure` have run";
 const FOLLOWED: &str =
     "it has ended with an error of its own, or other operations have followed its failed step";
 
+const TOO_MANY: &str = "it has too many failures to find out whether other operations have followed them all";
+
+/// Why a run does not continue.
+pub(super) struct Obstacle {
+    pub(super) why: String,
+    /// Whether the search has ended early. The run may be one that could continue, so only an explicit order starts a new one.
+    pub(super) is_undecided: bool,
+}
+
+impl From<String> for Obstacle {
+    fn from(why: String) -> Self {
+        Self {
+            why,
+            is_undecided: false,
+        }
+    }
+}
+
 /// What a retry of a failed run would do.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -36,6 +55,7 @@ pub(super) struct Plan {
     began_ms: u64,
     /// Why the run cannot continue.
     why_new_run: Option<String>,
+    is_undecided: bool,
     /// The failed operations at which it continues.
     failed: Vec<String>,
     /// Whether a step that it continues with has begun so long ago that its calls of actors take effect again.
@@ -79,7 +99,7 @@ impl<'a> FailedRun<'a> {
     }
 
     /// The records with which the run continues, or why it cannot.
-    pub(super) fn changes(&self) -> Result<Vec<(String, Record)>, String> {
+    pub(super) fn changes(&self) -> Result<Vec<(String, Record)>, Obstacle> {
         self.last_failures().map(|paths| self.opened(&paths))
     }
 
@@ -108,7 +128,8 @@ impl<'a> FailedRun<'a> {
             may_repeat_calls,
             began_ms: self.head.began.0,
             failed: failed.map(|path| shown(path)).collect(),
-            why_new_run: opened.err(),
+            is_undecided: opened.as_ref().is_err_and(|obstacle| obstacle.is_undecided),
+            why_new_run: opened.err().map(|obstacle| obstacle.why),
             repeated: repeated.by_ref().take(NAMES_MAX).collect(),
             omitted: repeated.count(),
             messages: recorded.iter().filter(|(_, record)| is_message(record)).count(),
@@ -120,16 +141,15 @@ impl<'a> FailedRun<'a> {
     }
 
     /// The failed operations that nothing has followed, in their order.
-    fn last_failures(&self) -> Result<Vec<&str>, String> {
+    fn last_failures(&self) -> Result<Vec<&str>, Obstacle> {
         // Also within a deadline: another branch of a `join` may depend on what was undone.
         if self.history.iter().any(|(_, record)| record.kind == Kind::Undo) {
-            return Err(UNDONE.to_owned());
+            return Err(UNDONE.to_owned().into());
         }
-        let (output, execution) = self.replay(&[])?;
-        let state = execution.run.state();
+        let (output, has_undos) = self.replay(&[])?;
         // Before layout 8, a step of `on_failure` has no record while it runs.
-        if !state.undos.is_empty() && self.head.is_cause.0.is_none() {
-            return Err("its steps of `on_failure` may have begun".to_owned());
+        if has_undos && self.head.is_cause.0.is_none() {
+            return Err("its steps of `on_failure` may have begun".to_owned().into());
         }
         if !matches!(output, Some(Err(_))) {
             // It was stopped from outside, or this code goes on after the failure.
@@ -140,12 +160,8 @@ impl<'a> FailedRun<'a> {
         }));
         failed.sort_by_key(|(_, record)| record.position);
         let failed = Vec::from_iter(failed.into_iter().map(|(path, _)| path.as_str()));
-        // Each tolerated failure costs replays, so those at the end of their branch are tried first.
-        let ends = state.ends_of_branches();
-        let (last, earlier): (Vec<_>, Vec<_>) = failed.iter().partition(|path| ends.contains(**path));
-        let (mut groups, mut open) = (vec![&earlier[..], &last[..]], Vec::new());
-        groups.retain(|group| !group.is_empty());
-        for _ in 0..REPLAYS_MAX {
+        let (mut groups, mut open) = (vec![&failed[..]], Vec::new());
+        for _ in 0..REPLAYED_MAX / self.history.len().max(1) {
             let Some(group) = groups.pop() else { break };
             let tried = [group, &open].concat();
             if matches!(self.replay(&tried), Ok((None, _))) {
@@ -154,10 +170,12 @@ impl<'a> FailedRun<'a> {
                 groups.extend(group.chunks(group.len().div_ceil(2)));
             }
         }
-        open.sort_by_key(|path| self.history.get(path).map(|record| record.position));
         match open.is_empty() {
             false => Ok(open),
-            true => Err(FOLLOWED.to_owned()),
+            true => Err(Obstacle {
+                why: if groups.is_empty() { FOLLOWED } else { TOO_MANY }.to_owned(),
+                is_undecided: !groups.is_empty(),
+            }),
         }
     }
 
@@ -191,14 +209,15 @@ impl<'a> FailedRun<'a> {
         changed.collect()
     }
 
-    /// Replays the run with these operations open. Returns its output if it ends, and the execution.
-    fn replay(&self, open: &[&str]) -> Result<(Option<Output>, Execution), String> {
+    /// Replays the run with these operations open. Returns its output if it ends, and whether it has declared steps of `on_failure`.
+    fn replay(&self, open: &[&str]) -> Result<(Option<Output>, bool), String> {
         let mut history = self.history.clone();
         for (path, record) in self.opened(open) {
             history.insert(path, record, 0);
         }
         let mut execution = Execution::new(Run::new(self.workflow, self.head, history));
         let output = execution.replay(self.workflow, self.head, &self.arguments)?;
-        Ok((output, execution))
+        let has_undos = !execution.run.state().undos.is_empty();
+        Ok((output, has_undos))
     }
 }

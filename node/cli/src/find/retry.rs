@@ -38,6 +38,7 @@ pub(super) struct Args {
 struct Plan {
     began_ms: u64,
     why_new_run: Option<String>,
+    is_undecided: bool,
     failed: Vec<String>,
     may_repeat_calls: bool,
     repeated: Vec<String>,
@@ -131,6 +132,9 @@ impl Args {
             (Some(plan), _) => plan.say_new_run(&run.workflow),
             (None, Some(plan)) => plan.say_continued(&run.workflow),
             (None, None) => {}
+        }
+        if new_run.is_some_and(|plan| plan.is_undecided) && !self.new_run {
+            return Err(Failure::failed("nothing was changed: --new-run starts that run"));
         }
         if new_run.is_some() && self.continue_only {
             return Err(Failure::failed(

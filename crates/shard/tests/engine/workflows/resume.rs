@@ -71,7 +71,7 @@ impl Payer {
 
     /// In each branch, a failure is tolerated.
     #[workflow]
-    async fn payroll(w: Flow<Self>) -> Result<()> {
+    async fn payroll(w: Flow<Self>, people: u32) -> Result<()> {
         let w = &w;
         let branch = |number: u32| async move {
             pay(w, format!("wage {number}")).await?;
@@ -79,7 +79,7 @@ impl Payer {
             let _tolerated = mail.attempts(1).await;
             pay(w, format!("book {number}")).await
         };
-        w.join_all((0..60).map(branch)).await.map(drop)
+        w.join_all((0..people).map(branch)).await.map(drop)
     }
 
     #[workflow]
@@ -207,11 +207,20 @@ async fn resume_opens_the_last_failure_of_each_branch_and_no_handled_one() {
 #[tokio::test(start_paused = true)]
 async fn resume_finds_one_failure_among_many_tolerated_ones() {
     let (_engine, payer) = start(&[["mail"; 59].as_slice(), &["wage 0"]].concat());
-    payer.payroll().await.unwrap_err();
+    payer.payroll(60).await.unwrap_err();
     let before = called().len();
     assert!(payer.payroll_run().resume().await.unwrap());
     payer.payroll_run().result().await.unwrap();
     assert_eq!(called().split_off(before), ["wage 0", "mail", "book 0"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn resume_asks_for_no_new_run_if_its_search_has_ended_early() {
+    let (engine, payer) = start(&[["mail"; 399].as_slice(), &["wage 0"]].concat());
+    payer.payroll(400).await.unwrap_err();
+    let error = payer.payroll_run().resume().await.unwrap_err();
+    assert_eq!(error.code(), "too_many_failures");
+    assert_eq!(plan(&engine, &payer, "payroll").await["isUndecided"], true);
 }
 
 #[tokio::test(start_paused = true)]
