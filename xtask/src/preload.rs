@@ -157,11 +157,15 @@ fn without_comments(text: &str) -> impl Iterator<Item = &str> {
     lines.filter(|line| !line.trim().is_empty() && !line.trim_start().starts_with("//"))
 }
 
-/// Drops the spaces around `=` and after commas, unless the line may have a string, a regular expression or a comment.
+/// Drops the spaces around some operators and after commas, unless the line may have a string, a regular expression or a comment.
 fn tightened(line: &str) -> String {
     match line.contains(['"', '\'', '`', '/']) {
         true => line.to_owned(),
-        false => line.replace(" = ", "=").replace(", ", ","),
+        false => [" = ", " => ", " && ", " || ", ", "]
+            .iter()
+            .fold(line.to_owned(), |line, spaced| {
+                line.replace(spaced, spaced.trim())
+            }),
     }
 }
 
@@ -207,7 +211,10 @@ mod tests {
 
     #[test]
     fn join_drops_spaces_only_outside_of_texts() {
-        assert_eq!(tightened("const [a, b] = f(c === d);"), "const [a,b]=f(c === d);");
+        assert_eq!(
+            tightened("const [a, b] = () => f(c === d || e);"),
+            "const [a,b]=()=>f(c === d||e);"
+        );
         for line in ["a = \"b, c\";", "a = `b, c`;", "a = /b, c/;"] {
             assert_eq!(tightened(line), line);
         }

@@ -130,7 +130,7 @@ const signing = (provider) =>
       read: async (c) => (await c.db.execute("SELECT * FROM items")).length,
       async borrow(c) {
         const sql = await new Promise((resolve) => ((c.vars.lend = resolve), at(c.key[0], "borrow")));
-        const [rows] = await Promise.all([sql.execute("SELECT * FROM items"), sql.execute("INSERT INTO items VALUES (1)")]);
+        const [rows] = await Promise.all([sql.execute("SELECT * FROM items WHERE n = 1"), sql.execute("INSERT INTO items VALUES (2)")]);
         return rows.length;
       },
       async lend(c) {
@@ -139,6 +139,15 @@ const signing = (provider) =>
         c.vars.lend(c.db);
         await delay(100);
         await c.db.execute("ROLLBACK");
+      },
+      async lendAndWrite(c) {
+        await new Promise((resolve) => (Object.assign(c.vars, { lent: c.db, resume: resolve }), at(c.key[0], "lent")));
+        await c.db.execute("INSERT INTO items VALUES (1)");
+      },
+      async beginAndThrow(c) {
+        await c.vars.lent.execute("BEGIN");
+        c.vars.resume();
+        throw new Error("no ROLLBACK");
       },
       async undo(c) {
         await c.db.execute("BEGIN");

@@ -149,6 +149,11 @@ export const rules = {
       assert.deepEqual([rows, await handle.read()], [0, 1]);
     }
   },
+  async "the forced rollback of a borrower refuses no write of the lender"(key) {
+    const handle = client.signing.getOrCreate([key]);
+    await Promise.allSettled([handle.lendAndWrite(), reaches("lent", key).then(() => handle.beginAndThrow())]);
+    assert.equal(await handle.read(), 1);
+  },
   async "a callback of a request that has its response waits for a later BEGIN"(key) {
     const [{ handle }, reader] = await Promise.all([open("ruled", key), open("ruled", `${key}-reader`)]);
     const seen = line((said) => said.startsWith("at rows") && said.endsWith(reader.key));
