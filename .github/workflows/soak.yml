@@ -17,8 +17,9 @@ jobs:
       names: ${{ steps.list.outputs.names }}
     steps:
       - uses: actions/checkout@v4
+      # A hosted runner lacks the disk for the part `large`.
       - id: list
-        run: echo "names=$(.ci/soak --list | jq --raw-input --null-input --compact-output '[inputs]')" >>"$GITHUB_OUTPUT"
+        run: echo "names=$(.ci/soak --list | grep -vx large | jq --raw-input --null-input --compact-output '[inputs]')" >>"$GITHUB_OUTPUT"
 
   soak:
     needs: parts
