@@ -39,7 +39,9 @@ export const rules = {
       const cost = async (changes, left = 3) => (left ? Math.min(await commitsOf(id, () => handle.cause(effect, changes, port)), await cost(changes, left - 1)) : Infinity);
       costs[effect] = [await cost(false), await cost(true)];
     }
-    assert.deepEqual(costs, { fetch: [0, 1], socket: [0, 1], reading: [0, 1], save: [0, 1], call: [1, 1], writing: [1, 2] });
+    // The client of RivetKit 2.3.11 looks its actor up with a request of its own.
+    const call = VERSION === "2.3.11" ? [2, 2] : [1, 1];
+    assert.deepEqual(costs, { fetch: [0, 1], socket: [0, 1], reading: [0, 1], save: [0, 1], call, writing: [1, 2] });
   },
   async "on a node that runs calls again, each begins with a commit"(key) {
     const { handle, id } = await openWithCallee(key);
