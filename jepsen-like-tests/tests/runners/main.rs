@@ -393,7 +393,9 @@ fn holds(mode: Mode, faults: &[Fault]) {
     let result = jepsen_like_tests::sim::for_each_seed("CLINCH_RUNNER_SEEDS", |seed| {
         let mut faults = faults.to_vec();
         faults.shuffle(&mut StdRng::seed_from_u64(seed));
-        let broken = broken(seed, mode, &faults, None)?;
+        // A run repeats only on a thread that has not used random numbers yet.
+        let run = || broken(seed, mode, &faults, None);
+        let broken = std::thread::scope(|scope| scope.spawn(run).join().expect("no panic"))?;
         anyhow::ensure!(broken.is_empty(), "{broken:?}");
         Ok(())
     });

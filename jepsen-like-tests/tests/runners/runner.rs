@@ -315,6 +315,10 @@ impl Actor {
                 self.commit().await?;
                 self.set_alarm();
             }
+            // As in RivetKit, waiting requests do not delay a save.
+            if self.save_at.is_some_and(|at| at <= Instant::now()) {
+                self.commit().await?;
+            }
             let wants_sleep =
                 match timeout_at(self.save_at.unwrap_or(Instant::now() + IDLE), works.recv()).await {
                     Ok(Some(Some((tunnel, path)))) => {
