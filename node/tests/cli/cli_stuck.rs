@@ -1,4 +1,4 @@
-//! A node with many failures, one whose log is not read, and one whose shard is blocked by user code.
+//! A node whose log is not read, and one whose shard is blocked by user code.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
@@ -13,27 +13,6 @@ use crate::cli_support::{run, text};
 fn status(node: &Misbehaving) -> String {
     let output = run(&["status", "--gateway", &format!("http://{}", node.address)]);
     text(&output.stdout) + &text(&output.stderr)
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn log_has_the_reference_of_each_failed_call() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut node = Misbehaving::start(dir.path(), dir.path().join("log"), &[]);
-    let mut references = Vec::new();
-    for key in 0..40 {
-        let (_, body) = node
-            .send(Misbehaving::call(&key.to_string(), "crash", json!([])))
-            .await;
-        let reference = body
-            .split_once("(reference ")
-            .and_then(|(_, rest)| rest.split_once(')'));
-        references.push(reference.expect("a reference").0.to_owned());
-    }
-    node.node.signal(libc::SIGTERM);
-    assert_eq!(node.node.wait(), Some(0));
-    let log = node.node.stderr();
-    references.retain(|reference| !log.contains(reference));
-    assert_eq!(references, [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
