@@ -135,7 +135,8 @@ impl Nemesis {
             plan.faults.contains(&Fault::SmallLimits).into(),
         );
         // Among many other faults, the moments for it are rare. So it waits for them from the beginning.
-        let due = (0..2)
+        let due = [0, 1, 0, 1]
+            .into_iter()
             .filter(|_| plan.faults.contains(&Fault::TwoDamaged))
             .map(|node| (Fault::TwoDamaged, node))
             .collect();
