@@ -180,6 +180,10 @@ const planning = actor({
       for (const name of ["once", "cancelled"]) await c.schedule.after(0, "added", name);
       for (const name of ["recurring", "deleted"]) await c.cron.every({ name, interval: 5000, action: "added", args: [name] });
     },
+    // Their times cover the interval, so some fire twice in quick succession when the actor starts late.
+    async planMany(c, count) {
+      for (let n = 0; n < count; n++) await Promise.all([c.cron.every({ name: `${n}`, interval: 5000, action: "added", args: [n] }), delay(5000 / count)]);
+    },
     pending: async (c) => [...(await c.schedule.list()), ...(await c.cron.list())].map(({ args }) => args[0]).sort(),
     async cancel(c) {
       await c.schedule.cancel((await c.schedule.list()).find(({ args }) => args[0] === "cancelled").id);

@@ -179,16 +179,20 @@ export const rules = {
 /** Three runners in turn, of which the second has older code. */
 export async function workSurvivesRollBack() {
   const [plans, mail, sale] = [client.planning.getOrCreate(["plans"]), client.planning.getOrCreate(["mail"]), client.selling.getOrCreate(["sale"])];
+  const many = client.planning.getOrCreate(["many"]);
   let runner = await connectRunner(PRELOAD);
   try {
+    await many.planMany(40);
     await Promise.all([reaches("pack", "sale"), plans.plan(), sale.read(), mail.send("added", 1).then(() => mail.send("added", 2))]);
-    const ticked = delay(6000);
     await kill(runner);
+    // Each recurring schedule is then late by more than its interval.
+    await delay(10_000);
     letProceed("rolled-back");
-    const waits = Promise.all([ticked, reaches("sleep", "plans"), line((said) => said.includes("waits for code that fits its history"))]);
+    const waits = Promise.all([reaches("sleep", "plans"), line((said) => said.includes("waits for code that fits its history"))]);
     runner = await connectRunner(PRELOAD, { OLDER_CODE: "1" });
     await waits;
     assert.deepEqual(await plans.pending(), ["cancelled", "deleted", "once", "recurring"]);
+    assert.equal((await many.pending()).length, 40);
     await plans.cancel();
     await reaches("sleep", "plans");
     await kill(runner);

@@ -6,6 +6,9 @@ export const MESSAGE = "clinch.message.";
 /** The beginning of the key that has the time at which a postponed schedule was first due. Its id and action follow. */
 const POSTPONED = "clinch.postponed.";
 const POSTPONED_KEY = `'${POSTPONED}' || old.event_id || ' ' || old.action`;
+/** The beginning of a key for each time that a recurring schedule has fired without its action, until RivetKit deletes it. The value is its id. */
+const FIRED = "clinch.fired.";
+const FIRED_KEY = `(SELECT key FROM _rivet_meta WHERE key GLOB '${FIRED}*' AND value = CAST(old.event_id AS BLOB))`;
 const FIRST_DUE = `(SELECT CAST(value AS INTEGER) FROM _rivet_meta WHERE key = ${POSTPONED_KEY})`;
 
 /** @type {(actions: string[]) => string} A trigger cannot have parameters. */
@@ -30,15 +33,22 @@ export const SQL = {
         CAST(json_array(old.id, old.created_at, old.name, hex(old.body)) AS BLOB));
     END`,
   // RivetKit deletes a schedule that fires without its action. This puts it back, later by half of its delay so far: from 5 s to a day.
+  // A recurring one that is late can fire again before the first deletion, and is then deleted twice.
   /** @param {string[]} actions */
-  postponeSchedules: (actions) => `
-    CREATE TEMP TRIGGER IF NOT EXISTS clinch_postponed AFTER DELETE ON main._rivet_schedule_events
-    WHEN NOT ${isKnown(actions)} AND iif(old.kind = 0, old.trigger_at <= (unixepoch() + 2) * 1000, old.last_started_at NOT NULL) BEGIN
+  postponeSchedules: (actions) => [
+    `CREATE TEMP TRIGGER IF NOT EXISTS clinch_fired AFTER UPDATE OF last_started_at ON main._rivet_schedule_events
+    WHEN NOT ${isKnown(actions)} BEGIN
+      INSERT INTO _rivet_meta (key, value) VALUES ('${FIRED}' || hex(randomblob(8)), CAST(old.event_id AS BLOB));
+    END`,
+    `CREATE TEMP TRIGGER IF NOT EXISTS clinch_postponed AFTER DELETE ON main._rivet_schedule_events
+    WHEN NOT ${isKnown(actions)} AND iif(old.kind = 0, old.trigger_at <= (unixepoch() + 2) * 1000, ${FIRED_KEY} NOT NULL) BEGIN
+      DELETE FROM _rivet_meta WHERE key = ${FIRED_KEY};
       INSERT OR IGNORE INTO _rivet_meta (key, value) VALUES (${POSTPONED_KEY}, CAST(ifnull(old.last_started_at, old.trigger_at) AS BLOB));
       INSERT INTO _rivet_schedule_events (event_id, trigger_at, action, args, kind, cron_expression, timezone, interval_ms, max_history)
       VALUES (old.event_id, max(old.trigger_at, unixepoch() * 1000 + min(max((unixepoch() * 1000 - ${FIRST_DUE}) / 2, 5000), 86400000)),
         old.action, old.args, old.kind, old.cron_expression, old.timezone, old.interval_ms, old.max_history);
     END`,
+  ],
   /** @param {string[]} actions */
   resumeSchedules: (actions) => [
     `UPDATE _rivet_schedule_events AS old SET trigger_at = ${FIRST_DUE}
@@ -56,6 +66,6 @@ export const SQL = {
     SELECT r ->> 0, r ->> 1, r ->> 2, unhex(r ->> 3)
     FROM (SELECT CAST(value AS TEXT) AS r FROM _rivet_meta WHERE key GLOB '${MESSAGE}*')`,
   forget: "DELETE FROM _rivet_meta WHERE key IN (SELECT value FROM json_each(?))",
-  forgetSchedules: `DELETE FROM _rivet_meta WHERE key GLOB '${SCHEDULE}*'`,
+  forgetSchedules: `DELETE FROM _rivet_meta WHERE key GLOB '${SCHEDULE}*' OR key GLOB '${FIRED}*'`,
   forgetMessages: `DELETE FROM _rivet_meta WHERE key GLOB '${MESSAGE}*'`,
 };

@@ -29,7 +29,7 @@ let isShuttingDown = false;
  * @param {Gate} gate
  */
 export function restoreReceipts({ actions, database }) {
-  const schedules = [SQL.restoreSchedules, SQL.forgetSchedules, ...SQL.resumeSchedules(actions), SQL.keepSchedules, SQL.postponeSchedules(actions)];
+  const schedules = [SQL.restoreSchedules, SQL.forgetSchedules, ...SQL.resumeSchedules(actions), SQL.keepSchedules, ...SQL.postponeSchedules(actions)];
   const messages = features.queues ? [SQL.restoreMessages, SQL.forgetMessages] : [];
   return database.runOwn(() => database.native().executeBatch([...schedules, ...messages].map((sql) => ({ sql }))));
 }
@@ -274,11 +274,12 @@ export function wrapReceipts({ ActorContext, CoreRegistry, Queue, QueueMessage, 
     await call();
     await queue[GATE].execute(SQL.forgetMessages, [], queue[GATE].database.isInTransaction);
   });
-  // If the code lacks its action, the first deletion may only postpone a schedule.
+  // If the code lacks its action, a deletion just after it has fired only postpones a schedule.
   wrap(Schedule, "cronDelete", async (schedule, call, [name]) => {
     const wasSet = await call();
-    const left = wasSet && (await schedule.cronGet(name));
-    if (left && !schedule[GATE].actions.includes(left.action)) await call();
+    /** @type {(left?: { action: string }) => boolean} */
+    const isPostponed = (left) => !!left && !schedule[GATE].actions.includes(left.action);
+    while (wasSet && isPostponed(await schedule.cronGet(name))) await call();
     return wasSet;
   });
   wrap(Schedule, "cancel", async (schedule, call, [id]) => {
