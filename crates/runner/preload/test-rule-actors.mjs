@@ -183,7 +183,9 @@ const planning = actor({
     // Their times cover the interval, so some fire twice in quick succession when the actor starts late.
     async planMany(c, count) {
       for (let n = 0; n < count; n++) await Promise.all([c.cron.every({ name: `${n}`, interval: 5000, action: "added", args: [n] }), delay(5000 / count)]);
+      await c.cron.every({ name: "relay", interval: 5000, action: "relay", args: ["relay"] });
     },
+    relay: (c) => c.client().planning.getOrCreate(["callee"]).added("relayed").finally(() => at(c.key[0], "relayed")),
     pending: async (c) => [...(await c.schedule.list()), ...(await c.cron.list())].map(({ args }) => args[0]).sort(),
     async cancel(c) {
       await c.schedule.cancel((await c.schedule.list()).find(({ args }) => args[0] === "cancelled").id);

@@ -188,11 +188,10 @@ export async function workSurvivesRollBack() {
     // Each recurring schedule is then late by more than its interval.
     await delay(10_000);
     letProceed("rolled-back");
-    const waits = Promise.all([reaches("sleep", "plans"), line((said) => said.includes("waits for code that fits its history"))]);
+    const waits = Promise.all([reaches("sleep", "plans"), reaches("relayed", "many"), line((said) => said.includes("waits for code that fits its history"))]);
     runner = await connectRunner(PRELOAD, { OLDER_CODE: "1" });
     await waits;
     assert.deepEqual(await plans.pending(), ["cancelled", "deleted", "once", "recurring"]);
-    assert.equal((await many.pending()).length, 40);
     await plans.cancel();
     await reaches("sleep", "plans");
     await kill(runner);
@@ -203,6 +202,7 @@ export async function workSurvivesRollBack() {
     await Promise.all([ran, VERSION === "2.3.11" && sale.read()]);
     assert.deepEqual([(await plans.read()).sort(), await plans.pending(), await sale.read()], [["once", "recurring"], [], ["charge", "added", "ship"]]);
     while ((await mail.read()).length < 2) await delay(100);
+    assert.deepEqual(await many.pending(), [...Array(40).keys(), "relay"].sort());
   } finally {
     await kill(runner);
   }

@@ -23,6 +23,10 @@ export function noteException(handler, { ctx, args, output }, thrown) {
   try {
     const described = JSON.parse(thrown.message.slice(ERROR_PREFIX.length));
     const [{ kind, what }, code, errors] = [handler, `${described.group}.${described.code}`, new Set()];
+    /** @param {object} fields */
+    const change = (fields) => (thrown.message = ERROR_PREFIX + JSON.stringify({ ...described, ...fields }));
+    // RivetKit would take the error of a call for that of the schedule itself, and delete a recurring one.
+    if (kind === "schedule" && code === "actor.action_not_found") change({ code: "called_action_not_found" });
     for (let error = thrown.cause ?? described.message; error && errors.size < CAUSES_MAX && !errors.has(error); error = error.cause) errors.add(error);
     // Not the other fields of an error, which often have the headers of a request.
     const stacks = [...errors].map((error) => cut(String(error.stack ?? error), STACK_MAX)).join("\ncaused by: ");
@@ -33,7 +37,7 @@ export function noteException(handler, { ctx, args, output }, thrown) {
     const isStop = code === "actor.aborted" || (handler.isLasting && ctx.aborted());
     // The node gets the message of a failed start from RivetKit, and hides it from callers if it has this code.
     if (kind === "start") {
-      if (described.code === "internal_error") thrown.message = ERROR_PREFIX + JSON.stringify({ ...described, message: wellFormed(`\`${what}\`: ${cause}`) });
+      if (described.code === "internal_error") change({ message: wellFormed(`\`${what}\`: ${cause}`) });
     } else if (!handler.hasTimedOut && !isAnswer && !isStop) {
       reportFailure(ctx, handler, { code, cause, stack: cut(stacks, REPORTED_MAX) }, [...errors].some((error) => error.group) ? handler.failedCall : []);
     }
