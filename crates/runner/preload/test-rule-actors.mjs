@@ -185,6 +185,9 @@ const planning = actor({
       for (let n = 0; n < count; n++) await Promise.all([c.cron.every({ name: `${n}`, interval: 5000, action: "added", args: [n] }), delay(5000 / count)]);
       await c.cron.every({ name: "relay", interval: 5000, action: "relay", args: ["relay"] });
     },
+    async cancelMany(c) {
+      for (const { name } of await c.cron.list()) await c.cron.delete(name);
+    },
     relay: (c) => c.client().planning.getOrCreate(["callee"]).added("relayed").finally(() => at(c.key[0], "relayed")),
     pending: async (c) => [...(await c.schedule.list()), ...(await c.cron.list())].map(({ args }) => args[0]).sort(),
     async cancel(c) {

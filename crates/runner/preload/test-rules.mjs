@@ -203,6 +203,8 @@ export async function workSurvivesRollBack() {
     assert.deepEqual([(await plans.read()).sort(), await plans.pending(), await sale.read()], [["once", "recurring"], [], ["charge", "added", "ship"]]);
     while ((await mail.read()).length < 2) await delay(100);
     assert.deepEqual(await many.pending(), [...Array(40).keys(), "relay"].sort());
+    // A call of `relay` would commit the unfinished work of later tests.
+    await many.cancelMany();
   } finally {
     await kill(runner);
   }
