@@ -35,7 +35,7 @@ pub(super) async fn strike(nemesis: &Nemesis<'_>, fault: Fault) -> anyhow::Resul
     let work = async {
         match fault {
             Fault::NewAddresses => move_together(site, one, some).await?,
-            Fault::SickNames => move_with_sick_names(site, one, some).await?,
+            Fault::SickNames => move_with_sick_names(site, one, nodes[1], some).await?,
             _ => move_beside_dead(nemesis, one, some).await?,
         }
         site.kill(&site.nodes()).await?;
@@ -122,7 +122,13 @@ async fn roll(
     heals(site).await
 }
 
-async fn move_with_sick_names(site: &Site, stale: NodeId, moved: &[NodeId]) -> anyhow::Result<()> {
+/// Only the nodes can resolve the names. So `unnamed` keeps its address: the seeds of the clients may all have been removed.
+async fn move_with_sick_names(
+    site: &Site,
+    stale: NodeId,
+    unnamed: NodeId,
+    moved: &[NodeId],
+) -> anyhow::Result<()> {
     let _silent = UdpSocket::bind("10.0.0.254:53")?;
     let write_hosts = |of: NodeId| {
         let members = site.members.lock().clone().into_iter();
@@ -142,11 +148,10 @@ async fn move_with_sick_names(site: &Site, stale: NodeId, moved: &[NodeId]) -> a
             node,
             &["unshare", "--mount", "sh", "-c", MOUNT, &folder.to_string_lossy()],
         );
-        prefix(
-            site,
-            node,
-            &["env", &format!("CLINCH_ADVERTISE=node-{node}.test:7420")],
-        );
+        if node != unnamed {
+            let advertise = format!("CLINCH_ADVERTISE=node-{node}.test:7420");
+            prefix(site, node, &["env", &advertise]);
+        }
     }
     site.kill(&site.nodes()).await?;
     site.run_all()?;
