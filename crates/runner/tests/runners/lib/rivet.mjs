@@ -9,6 +9,8 @@ import { Gateway } from "./gateway.mjs";
 const TOKEN = "the-secret-of-rivet";
 /** How long the engine waits for a killed runner. By default that is up to 40 s. */
 const LOST_MS = 10_000;
+/** Rivet 2 doubles an actor's backoff whenever it finds no runner for it. After three stops of its runner, a call would wait for minutes. */
+const BACKOFF = { reschedule_backoff_max_exponent: 0 };
 /** Without these, Rivet 3 does not start on a disk that is nine tenths full. */
 const DISK = { log_shard: { max_disk_bytes: 2 ** 33 }, cold_store: { disk_cache_bytes: 2 ** 30 } };
 
@@ -37,7 +39,8 @@ export class Rivet {
 		const storage = is3
 			? { storage: { log_directory: folder("log"), auto_provision_partitions: true, balancing: { enabled: false }, ...DISK }, object_storage: { primary: { file_system: { path: folder("objects") } } } }
 			: { file_system: { path: folder("data") } };
-		const pegboard = t.isThorough ? {} : { [is3 ? "node_lost_threshold" : "envoy_lost_threshold"]: LOST_MS };
+		const lost = t.isThorough ? {} : { [is3 ? "node_lost_threshold" : "envoy_lost_threshold"]: LOST_MS };
+		const pegboard = is3 ? lost : { ...lost, ...BACKOFF };
 		// Without `worker_cpu_max` it starts no actors on a busy machine.
 		const config = { guard, api_peer, metrics, ...storage, pegboard, auth: { admin_token: TOKEN }, telemetry: { enabled: false }, runtime: { worker_cpu_max: 1e6 } };
 		const file = join(folder(""), "config.json");
