@@ -58,6 +58,18 @@ pub(crate) enum Op {
     Barrier { done: oneshot::Sender<io::Result<()>> },
 }
 
+impl Op {
+    /// What it releases, if it removes entries.
+    pub(crate) fn released(&mut self) -> Option<&mut Released> {
+        match self {
+            Self::Truncate { released, .. }
+            | Self::Purge { released, .. }
+            | Self::Forget { released, .. } => Some(released),
+            Self::Entries { .. } | Self::Vote { .. } | Self::Leave { .. } | Self::Barrier { .. } => None,
+        }
+    }
+}
+
 /// Numbers of entries per segment that are no longer needed once the operation that removes them is durable.
 pub(crate) type Released = BTreeMap<u64, u64>;
 
@@ -420,8 +432,7 @@ impl LogState {
         out
     }
 
-    /// Records where an entry is on disk. An entry that was removed from the log meanwhile does not count as needed in its
-    /// segment.
+    /// Records where an entry is on disk. Returns `false` if it was removed from the log meanwhile.
     pub(crate) fn placed(
         &mut self,
         group: GroupId,
@@ -430,18 +441,36 @@ impl LogState {
         segment: u64,
         offset: u64,
         bytes: u64,
-    ) {
+    ) -> bool {
         let Some(log) = self.groups.get_mut(&group) else {
-            return;
+            return false;
         };
         if log.body(index).is_none_or(|body| body.ticket != ticket) {
-            return;
+            return false;
         }
         let slot = &mut log.slots[(index - log.first) as usize];
         log.bytes = log.bytes - u64::from(slot.bytes) + bytes;
         *slot = Slot::on_disk(slot.term, segment, offset, bytes);
         if let Some(live) = self.segments.get_mut(&segment) {
             live.entries += 1;
+        }
+        true
+    }
+
+    /// Counts entries that were removed before they had a place as needed, until all queued removals are durable. Recovery would
+    /// otherwise miss them after a crash.
+    pub(crate) fn keep_until_removed(&mut self, removed: Released) {
+        if removed.is_empty() {
+            return;
+        }
+        let Some(released) = self.queue.iter_mut().rev().find_map(Op::released) else {
+            return;
+        };
+        for (segment, entries) in removed {
+            if let Some(live) = self.segments.get_mut(&segment) {
+                live.entries += entries;
+                *released.entry(segment).or_default() += entries;
+            }
         }
     }
 

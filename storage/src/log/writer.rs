@@ -650,15 +650,15 @@ impl LogWriter {
     fn settle(&mut self, work: &mut Work) {
         let current = self.current_seq();
         let mut state = self.shared.state.lock();
+        let mut removed = Released::new();
         for p in work.placed.drain(..) {
-            state.placed(p.group, p.index, p.ticket, p.segment, p.offset, p.bytes);
-        }
-        for op in &mut work.ops {
-            if let Op::Truncate { released, .. } | Op::Purge { released, .. } | Op::Forget { released, .. } =
-                op
-            {
-                release(&mut state, released);
+            if !state.placed(p.group, p.index, p.ticket, p.segment, p.offset, p.bytes) {
+                *removed.entry(p.segment).or_default() += 1;
             }
+        }
+        state.keep_until_removed(removed);
+        for released in work.ops.iter_mut().filter_map(Op::released) {
+            release(&mut state, released);
         }
         state.shrink_cache();
         let dead: Vec<u64> = state

@@ -346,3 +346,40 @@ async fn a_segment_is_not_given_away_before_the_purge_that_emptied_it_is_durable
         );
     }
 }
+
+/// Entries that fill several segments are removed during their sync, and the power fails before the removal is durable.
+#[tokio::test(start_paused = true)]
+async fn entries_that_are_removed_during_their_sync_keep_their_segments_until_that_is_durable() {
+    let written: Vec<_> = (0..60).map(|index| entry(A, 1, index, 400)).collect();
+    let segments = |disk: &SimDisk| {
+        let names = disk.image().mount().list("log").unwrap();
+        names.iter().filter(|name| name.contains(".seg")).count()
+    };
+    for seed in 0..40 {
+        let disk = SimDisk::new(seed);
+        let storage = on(&disk);
+        let (mut log, ..) = storage.group(A).unwrap();
+        let latency = Duration::from_millis(10);
+        disk.set_faults(SimFaults {
+            sync_latency: (latency, latency),
+            ..SimFaults::default()
+        });
+        let answer = queue(&mut log, written.clone()).await.unwrap();
+        tokio::time::sleep(latency / 2).await;
+        if seed % 2 == 0 {
+            log.truncate_after(None).await.unwrap();
+        } else {
+            log.purge(log_id(1, 59)).await.unwrap();
+        }
+        answer.await.unwrap().unwrap();
+        // The batch with the removal is being synced now.
+        tokio::time::sleep(latency / 2).await;
+        let crashed = disk.fork(seed);
+        crashed.crash();
+        let found = entries(&mut on(&crashed).group(A).unwrap().0).await.unwrap();
+        assert!(found.is_empty() || found == written, "seed {seed}");
+
+        storage.sync_log().await.unwrap();
+        assert_eq!(segments(&disk), 1, "seed {seed}: the segments stay in use");
+    }
+}
