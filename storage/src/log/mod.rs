@@ -135,8 +135,7 @@ impl Log {
         } = *options;
         let cache_max = limit!("storage.cache_bytes", cache_bytes) as u64;
         let mut state = LogState::new(recovered.groups, recovered.segments, cache_max);
-        for (group, upto) in recovered.purges {
-            let released = state::Released::new();
+        for (group, upto, released) in recovered.purges {
             state.queue.push_back(state::Op::Purge {
                 group,
                 upto,

@@ -19,7 +19,7 @@ use clinch_types::{codec, fp, planted};
 use super::end::{End, EndFile};
 use super::frame::{self, HEADER, Header, Kind};
 use super::segment::{self, Segment};
-use super::state::{GroupIndex, Live, Slot};
+use super::state::{GroupIndex, Live, Released, Slot};
 use super::writer::{Current, GroupHead, SegmentHead, WriterGroup, WriterState};
 use crate::disk::{self, Disk};
 use crate::raft::{LogId, log_id, term_of};
@@ -38,8 +38,9 @@ pub(super) struct Recovered {
     pub(super) groups: BTreeMap<GroupId, GroupIndex>,
     pub(super) segments: BTreeMap<u64, Live>,
     pub(super) writer: WriterState,
-    /// Purges of damaged entries. `groups` has them already, and the writer must get them first.
-    pub(super) purges: Vec<(GroupId, LogId)>,
+    /// Purges of damaged entries. `groups` has them already, and the writer must get them first. Until then, their
+    /// segments stay, so that a second recovery finds the same entries.
+    pub(super) purges: Vec<(GroupId, LogId, Released)>,
 }
 
 /// The place of an entry and the length of its frame.
@@ -613,8 +614,14 @@ impl Replay {
                 let state = stored.and_then(|stored| stored(id)).filter(replaces);
                 let state = state.ok_or_else(|| OpenError::damaged(segment::DIR, 0, reason))?;
                 (purged, first) = (Some(state), state.index + 1);
-                entries = entries.split_off(&first);
-                purges.push((id, state));
+                let (kept, mut released) = (entries.split_off(&first), Released::new());
+                for found in std::mem::replace(&mut entries, kept).into_values() {
+                    if let Some(live) = segments.get_mut(&found.segment) {
+                        live.entries += 1;
+                        *released.entry(found.segment).or_default() += 1;
+                    }
+                }
+                purges.push((id, state, released));
             }
             let mut index = GroupIndex {
                 vote: group.vote,

@@ -431,6 +431,30 @@ async fn damage_of_entries_that_the_store_has_loses_nothing() {
     }
 }
 
+/// The start purges the damaged entries, and the power fails before that is durable. The last stored entry shows that the next
+/// term continues the state, so its segment must still be there.
+#[tokio::test(start_paused = true)]
+async fn a_crash_right_after_a_start_with_damaged_entries_loses_nothing() {
+    let disk = SimDisk::new(1);
+    let storage = crate::machine::on(&disk);
+    let (mut log, mut machine, _) = storage.group(A).unwrap();
+    let all: Vec<_> = (0..4).map(|index| entry(A, 1 + index / 3, index, 5000)).collect();
+    append(&mut log, all.clone()).await.unwrap();
+    apply(&mut machine, all[..3].to_vec()).await.unwrap();
+    storage.checkpoint_blocking().unwrap();
+    let harmed = disk.image();
+    let mut bytes = harmed.read(FIRST).unwrap();
+    bytes[1000] ^= 1;
+    harmed.overwrite(FIRST, bytes);
+    let _first = with_store(&harmed).unwrap();
+    harmed.crash();
+
+    let second = with_store(&harmed).unwrap();
+    assert_eq!(log_of(&second, A).await.0, all[3..]);
+    second.sync_log().await.unwrap();
+    assert_eq!(harmed.read("log/0000000000000003.seg"), None);
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_scrub_saves_the_votes_of_a_damaged_segment() {
     let newest = "log/0000000000000004.seg";
