@@ -189,6 +189,11 @@ impl Site {
         self.released.is_some()
     }
 
+    /// The program of the last release, if this node runs it.
+    pub(super) fn released_on(&self, node: NodeId) -> Option<&Program> {
+        self.released.as_ref().filter(|_| node.0 % 2 == 1)
+    }
+
     /// All members.
     pub(super) fn nodes(&self) -> Vec<NodeId> {
         self.members.lock().keys().copied().collect()
@@ -257,11 +262,7 @@ impl Site {
         let Program {
             path,
             has_test_actors,
-        } = self
-            .released
-            .as_ref()
-            .filter(|_| node.0 % 2 == 1)
-            .unwrap_or(&self.program);
+        } = self.released_on(node).unwrap_or(&self.program);
         let program = quoted(path);
         words.push(match has_test_actors {
             true => format!("{SERVE}=1 {program} \"$@\""),

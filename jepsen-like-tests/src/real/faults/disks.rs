@@ -139,7 +139,10 @@ pub(super) async fn backup(nemesis: &Nemesis<'_>, turn: usize) -> anyhow::Result
 /// later, and the two must give up the cluster that they have created; it waits for a third node, because it could not refuse calls.
 pub(super) async fn empty(nemesis: &Nemesis<'_>, is_power_cut: bool) -> anyhow::Result<()> {
     let site = nemesis.site;
-    let emptied = &nemesis.shuffled(site.region(false))[..2];
+    let mut nodes = nemesis.shuffled(site.region(false));
+    // The earlier release creates the cluster, because it cannot join one with the newest layout.
+    nodes[..2].sort_by_key(|node| site.released_on(*node).is_none());
+    let emptied = &nodes[..2];
     let (first, second) = (emptied[0], emptied[1]);
     let mut others = site.nodes();
     others.retain(|node| !emptied.contains(node));
