@@ -22,6 +22,7 @@ const V2_3 = { rivetkit: "2.3.19", quirks: NATIVE_QUIRKS };
 const V2_2 = {
 	rivetkit: "2.2.1",
 	cases: "2.3.19",
+	quirks: ["queue-miscounts-messages"],
 	impossible: [
 		// Its client lacks these.
 		"conn.ready resolves",
