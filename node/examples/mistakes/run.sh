@@ -55,7 +55,8 @@ for language in rust typescript; do
 	catches no-key 0.15 lost-answers
 	catches memory 0.05 kill kill-all restart pause partition one-way lost-disk
 	catches impatient 0.05 slow-disk
-	catches impatient 0.2 packet-loss
+	# Only about one call in twenty is late enough.
+	catches impatient 1 packet-loss
 	catches ignores-errors 0.05 full-disk
 	catches trusts-clock 0.2 wrong-clock
 	catches_next throws deploy
