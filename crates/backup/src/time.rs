@@ -3,7 +3,7 @@
 use clinch_types::WallMs;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 
 /// A time in UTC, with its milliseconds, as in `2026-03-01T12:00:00.000Z`.
 pub fn show(at: WallMs) -> String {
@@ -22,19 +22,19 @@ pub fn parse(text: &str) -> Result<WallMs, String> {
     let bare = text.strip_suffix("UTC").map_or(text, str::trim_end);
     let in_utc = || TimeZone::UTC.to_timestamp(bare.parse::<DateTime>().ok()?).ok();
     if text.contains('[') {
-        let zoned = text.parse::<Zoned>().map_err(|error| {
+        let zoned = text.parse::<ZonedDateTime>().map_err(|error| {
             format!("{error}: write a time with a zone as in 2026-03-01T07:00[America/New_York]")
         })?;
         if text.parse::<Timestamp>().is_err()
             && zoned
                 .time_zone()
-                .to_ambiguous_zoned(text.parse().unwrap_or(zoned.datetime()))
+                .to_ambiguous_zoned_datetime(text.parse().unwrap_or(zoned.datetime()))
                 .is_ambiguous()
         {
             return Err("the clocks of this zone skip or repeat that time: give its offset, as in 2026-11-01T01:30-05:00".to_owned());
         }
     }
-    let zoned = text.parse::<Zoned>().map(|zoned| zoned.timestamp());
+    let zoned = text.parse::<ZonedDateTime>().map(|zoned| zoned.timestamp());
     let time = zoned.or_else(|_| bare.parse()).ok().or_else(in_utc);
     let ms = time.and_then(|time| u64::try_from(time.as_millisecond()).ok());
     ms.map(WallMs).ok_or_else(|| {

@@ -2,6 +2,7 @@
 
 pub(crate) mod causes;
 pub(crate) mod conn;
+mod cron_time;
 pub(crate) mod ctx;
 pub(crate) mod delays;
 pub(crate) mod effects;

@@ -12,6 +12,7 @@ use croner::parser::{CronParser, Year};
 use jiff::Timestamp;
 use jiff::tz::{AmbiguousOffset, TimeZone};
 
+use super::cron_time::CronTime;
 use crate::Error;
 
 /// Minimum interval of a repeated schedule: each firing is a commit. Use the `run` hook for faster loops.
@@ -96,8 +97,8 @@ fn next_cron(expression: &str, zone: &str, after: WallMs) -> Result<Option<WallM
     let next = if has_fixed_times(expression) {
         next_fixed_time(&cron, &zone, after)
     } else {
-        let next = cron.find_next_occurrence(&after.to_zoned(zone), false);
-        next.ok().map(|next| next.timestamp())
+        let next = cron.find_next_occurrence(&CronTime(after.to_zoned_datetime(zone)), false);
+        next.ok().map(|next| next.0.timestamp())
     };
     Ok(next
         .and_then(|next| u64::try_from(next.as_millisecond()).ok())
@@ -112,10 +113,11 @@ fn has_fixed_times(expression: &str) -> bool {
 
 /// A time that a clock change repeats is due once. One that it skips is due at the change.
 fn next_fixed_time(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<Timestamp> {
-    let mut local = zone.to_datetime(after);
+    // The search runs on the local time, in a zone without clock changes.
+    let mut local = CronTime(TimeZone::UTC.to_zoned_datetime(zone.to_datetime(after)).ok()?);
     loop {
         local = cron.find_next_occurrence(&local, false).ok()?;
-        let time = zone.to_ambiguous_timestamp(local);
+        let time = zone.to_ambiguous_timestamp(local.0.datetime());
         let mut due = time.earlier().ok()?;
         if matches!(time.offset(), AmbiguousOffset::Gap { .. }) {
             due = zone.following(due).next()?.timestamp();
@@ -248,7 +250,7 @@ mod tests {
                     .expect("daily");
                 let zoned = Timestamp::from_millisecond(due.0 as i64)
                     .expect("a time")
-                    .to_zoned(TimeZone::get("Europe/Berlin").expect("a zone"));
+                    .to_zoned_datetime(TimeZone::get("Europe/Berlin").expect("a zone"));
                 seen.push(zoned.date());
             }
             let first = seen[0];
@@ -275,6 +277,27 @@ mod tests {
                 let next = cron(expression, "Europe/Berlin").first(pair[0]).expect("sound");
                 assert_eq!(next, Some(pair[1]), "{expression} on {day}");
             }
+        }
+    }
+
+    /// A new version of croner must pass this, because stored schedules may have these expressions.
+    #[test]
+    fn odd_expressions_keep_their_times() {
+        for (expression, zone, after, due) in [
+            ("0 0 * * jan", "UTC", "2025-05-01T12:00Z", "2025-05-05T00:00Z"),
+            ("0 0 * * 1,L", "UTC", "2025-05-01T12:00Z", "2025-05-05T00:00Z"),
+            ("0 0 * * SUN-SUN", "UTC", "2025-05-01T12:00Z", "2025-05-02T00:00Z"),
+            ("0 0 L,LW * *", "UTC", "2025-05-30T12:00Z", "2025-06-30T00:00Z"),
+            // These clocks skip the last hour of a Saturday.
+            (
+                "30 23 * * SAT",
+                "America/Nuuk",
+                "2025-03-29T12:00Z",
+                "2025-03-30T01:00Z",
+            ),
+        ] {
+            let next = cron(expression, zone).first(at(after)).expect("sound");
+            assert_eq!(next, Some(at(due)), "{expression}");
         }
     }
 
