@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 
 /// The log's write-and-sync histogram of a node; its count is the number of syncs.
-const SYNCS: &str = "storage_log_sync_seconds_count";
+const SYNCS: &str = "clinch_storage_log_sync_duration_seconds_count";
 const SNAPSHOTS: &str = "clinch_storage_snapshot_installs_total";
 /// The client's counter of retries.
-const RETRIES: &str = "client.call.retries";
+const RETRIES: &str = "clinch_call_retries_total";
 
 /// Number of log syncs of a node since its start; `None` if the metric is missing.
 pub(crate) fn syncs(metrics: &str) -> Option<f64> {
@@ -80,10 +80,10 @@ mod tests {
 
     #[test]
     fn a_metric_is_summed_over_its_labels_and_told_from_longer_names() {
-        let text = "# TYPE storage_log_sync_seconds summary\n\
-            storage_log_sync_seconds{quantile=\"0.5\"} 0.1\n\
-            storage_log_sync_seconds_count 40\n\
-            storage_log_sync_seconds_count_total 7\n\
+        let text = "# TYPE clinch_storage_log_sync_duration_seconds histogram\n\
+            clinch_storage_log_sync_duration_seconds_bucket{le=\"0.5\"} 39\n\
+            clinch_storage_log_sync_duration_seconds_count 40\n\
+            clinch_storage_log_sync_duration_seconds_count_total 7\n\
             a{result=\"ok\"} 1\na{result=\"bad\"} 2.5\n";
         assert_eq!(syncs(text), Some(40.0));
         assert_eq!(sum(text, "a"), Some(3.5));

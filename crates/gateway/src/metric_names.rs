@@ -3,20 +3,20 @@
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
 /// Requests answered, by `class`: 2xx | 4xx | 5xx.
-const REQUESTS: &str = "gateway.requests.count";
+const REQUESTS: &str = "clinch_gateway_requests_total";
 /// Time from the end of an action's body to its answer.
-const ACTION_SECONDS: &str = "gateway.action.seconds";
+const ACTION_SECONDS: &str = "clinch_gateway_action_duration_seconds";
 /// Connections open now.
-const CONNECTIONS: &str = "gateway.connections.count";
+const CONNECTIONS: &str = "clinch_gateway_connections";
 /// Connections refused because too many were open.
-const CONNECTIONS_REFUSED: &str = "gateway.connections.refused.count";
+const CONNECTIONS_REFUSED: &str = "clinch_gateway_connections_refused_total";
 /// WebSockets open now.
-const SOCKETS: &str = "gateway.sockets.count";
+const SOCKETS: &str = "clinch_gateway_sockets";
 /// Requests refused because a limit of the node or of their client was reached.
-const REQUESTS_SHED: &str = "gateway.requests.shed.count";
+const REQUESTS_SHED: &str = "clinch_gateway_requests_shed_total";
 
 /// Connections closed because all together had too many unread bytes, and these had the most.
-const CONNECTIONS_UNREAD: &str = "gateway.connections.unread.count";
+const CONNECTIONS_UNREAD: &str = "clinch_gateway_connections_unread_total";
 
 /// The handle of [`CONNECTIONS_UNREAD`].
 pub(crate) fn unread() -> Counter {

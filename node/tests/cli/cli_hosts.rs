@@ -188,7 +188,7 @@ fn the_guide_for_machines_works_word_by_word() {
     wait_until("the metrics of the node say so", || {
         let ask = "curl -s -H \"authorization: Bearer $CLINCH_TOKEN\" http://127.0.0.1:6420/metrics";
         let metrics = reader.run(3, ask);
-        metrics.contains("\nnode_replicas_count 0\n").then_some(())
+        metrics.contains("\nclinch_replicas 0\n").then_some(())
     });
     let removed = reader.run(1, &command("clinch nodes remove"));
     assert!(removed.contains("node 3 is removed"), "{removed}");

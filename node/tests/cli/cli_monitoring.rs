@@ -155,13 +155,8 @@ fn metrics_and_labels_of_alerts_and_dashboard_are_exported_by_a_node() {
     let wrong = "sum by (kind) (clinch_gateway_requests_total{class=\"6xx\"}) / clinch_node";
     assert_eq!(missing(wrong, &scrape).len(), 3);
 
-    // The older names are promised as they are, and do not follow the conventions.
-    let conventional: String = scrape
-        .split_inclusive('\n')
-        .filter(|line| line.contains("clinch_"))
-        .collect();
     let file = nodes.dir.path().join("metrics.txt");
-    std::fs::write(&file, conventional).unwrap();
+    std::fs::write(&file, scrape).unwrap();
     promtool(&["check", "metrics"], Some(File::open(file).unwrap()));
 }
 

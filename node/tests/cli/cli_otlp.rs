@@ -156,7 +156,7 @@ async fn a_collector_that_is_down_is_logged_once_and_slows_no_call() {
         let metrics = text(&run_command(curl, PATIENCE).stdout);
         let line = metrics
             .lines()
-            .find(|line| line.starts_with("node_spans_dropped_count"));
+            .find(|line| line.starts_with("clinch_spans_dropped_total"));
         line.and_then(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
     };
     // Two requests to the collector fail, one after the other.

@@ -220,23 +220,20 @@ fn a_scraper_reads_conventional_metrics_with_a_token_that_allows_nothing_else() 
     });
     let types = text
         .lines()
-        .filter_map(|line| line.strip_prefix("# TYPE clinch_")?.split_once(' '));
+        .filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
     assert!(types.clone().count() >= 15, "{text}");
     for (name, kind) in types {
-        assert!(text.contains(&format!("# HELP clinch_{name} ")), "{name}");
+        assert!(
+            name.starts_with("clinch_") && text.contains(&format!("# HELP {name} ")),
+            "{name}"
+        );
         assert_eq!(name.ends_with("_total"), kind == "counter", "{name}");
-        let bucket = format!("clinch_{name}_bucket{{");
+        let bucket = format!("{name}_bucket{{");
         let is_last_bucket = |line: &str| line.starts_with(&bucket) && line.contains("le=\"+Inf\"} ");
         assert_eq!(text.lines().any(is_last_bucket), kind == "histogram", "{name}");
         assert!(!name.ends_with("_count") && kind != "summary", "{name}");
     }
-    for promised in [
-        "\ngateway_requests_count{",
-        "\nstorage_log_sync_seconds{quantile=",
-        "\nnode_replicas_count 2\n",
-    ] {
-        assert!(text.contains(promised), "{promised} is not in {text}");
-    }
+    assert!(text.contains("\nclinch_replicas 2\n"), "{text}");
 }
 
 #[test]

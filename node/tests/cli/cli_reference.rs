@@ -117,12 +117,9 @@ fn served(path: &str) -> String {
 fn metrics_page_has_every_metric_with_its_type() {
     let mut types: BTreeMap<String, String> = BTreeMap::new();
     for row in rows(METRICS, "metric") {
-        let (name, kind, older) = (row[0].as_str(), row[1].as_str(), row[2].as_str());
+        let (name, kind) = (row[0].as_str(), row[1].as_str());
         assert_eq!(name.ends_with("_total"), kind == "counter", "{name}");
         types.insert(name.to_owned(), kind.to_owned());
-        if !older.is_empty() {
-            types.insert(older.to_owned(), kind.replace("histogram", "summary"));
-        }
     }
     // The other strings of the source are help texts, which have blanks.
     let strings = METRIC_NAMES.split('"').skip(1).step_by(2);

@@ -17,7 +17,6 @@ use tracing_subscriber::{EnvFilter, Layer, Registry};
 
 use super::log_filter;
 use super::log_queue::{Kind, LogQueue};
-use super::scrape::LOG_LINES_DROPPED;
 
 /// `None` if the system has provided no thread. Then each line is written at once.
 static QUEUE: OnceLock<Option<Arc<LogQueue>>> = OnceLock::new();
@@ -75,8 +74,6 @@ pub(crate) fn stalled() -> Duration {
 
 /// Makes the counters of dropped lines visible, so that the first such line is an increase.
 pub(crate) fn register_metrics() {
-    let (name, help) = LOG_LINES_DROPPED;
-    metrics::describe_counter!(name, help);
     Kind::Audit.count_dropped(0);
     Kind::Other.count_dropped(0);
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use metrics::counter;
 use parking_lot::{Condvar, Mutex};
 
-use super::scrape::LOG_LINES_DROPPED;
+use super::metric_names::LOG_LINES_DROPPED;
 
 /// Bytes of waiting lines, from which only audit lines are added.
 const WAITING_MAX: usize = 8 << 20;
@@ -36,7 +36,7 @@ impl Kind {
             Self::Audit => "audit",
             Self::Other => "other",
         };
-        counter!(LOG_LINES_DROPPED.0, "kind" => kind).increment(lines);
+        counter!(LOG_LINES_DROPPED, "kind" => kind).increment(lines);
     }
 }
 

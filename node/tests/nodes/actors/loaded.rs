@@ -209,7 +209,7 @@ async fn a_turn_that_blocks_its_thread_is_found_out_while_it_does() {
     let found = || async {
         let (_, body) = fetch(gateway, HttpRequest::get("/metrics")).await;
         body.lines()
-            .any(|line| line.starts_with("node_turns_blocking_count "))
+            .any(|line| line.starts_with("clinch_turns_blocking_total "))
     };
     porter.ponder(1).await.unwrap();
     assert!(!found().await);

@@ -107,7 +107,7 @@ async fn two_busy_shards_of_one_node_get_different_owners_and_no_call_fails() {
     assert!(
         metrics
             .lines()
-            .any(|line| line.starts_with("node_shard_leader_swaps ")),
+            .any(|line| line.starts_with("clinch_shard_leader_swaps_total ")),
         "{metrics}"
     );
 }

@@ -32,7 +32,7 @@ async function documentOf(t) {
 	};
 }
 
-const logged = async (t) => Number(/^storage_log_batch_bytes_sum (\S+)/m.exec(await t.cluster.gateway.must("GET", "/metrics"))[1]);
+const logged = async (t) => Number(/^clinch_storage_log_batch_bytes_sum (\S+)/m.exec(await t.cluster.gateway.must("GET", "/metrics"))[1]);
 
 /** The bytes of log for each of 40 changes. */
 async function loggedFor(t, change) {

@@ -1,31 +1,25 @@
-//! The text of `/metrics`: each metric under its own name, which is promised, and under a conventional one (`clinch_…`).
+//! The recorder of the process, and the text of `/metrics`.
 //!
-//! Invariant: the second name costs nothing while a call is served. Counters and gauges get it when the text is made.
 //! Not here: what is measured (`metric_names.rs` of each crate), the route (gateway).
 
 mod actors;
-mod histograms;
 mod names;
 
-use std::fmt::Write as _;
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
-use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use metrics::{describe_counter, describe_gauge, describe_histogram};
+use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
 
 pub(crate) use self::actors::of_actors;
-use self::histograms::{Both, Histograms};
 pub(crate) use self::names::{
-    AUTOMATIC_BACKUPS, CERTIFICATE_END, DISK_FREE, DISK_SIZE, HOSTED_ACTORS, LAST_BACKUP, LOG_LINES_DROPPED,
-    NODE_PROBLEM, NODES, NODES_DOWN, QUIET, READY, RUNNERS, SHARDS, SHARDS_WITHOUT_OWNER,
+    AUTOMATIC_BACKUPS, CERTIFICATE_END, DISK_FREE, DISK_SIZE, HOSTED_ACTORS, LAST_BACKUP, NODE_PROBLEM,
+    NODES, NODES_DOWN, QUIET, READY, RUNNERS, SHARDS, SHARDS_WITHOUT_OWNER,
 };
-use self::names::{Computed, Twin, twin_of};
+use self::names::{COUNTERS, Computed, GAUGES, HISTOGRAMS};
 
 /// The metrics of the process. Several nodes in one process (in tests) share them.
 #[derive(Clone)]
-pub(crate) struct Metrics {
-    exporter: PrometheusHandle,
-    histograms: Arc<Histograms>,
-}
+pub(crate) struct Metrics(PrometheusHandle);
 
 impl Metrics {
     /// Installs the recorder of the process, unless another node or the program has installed one.
@@ -37,42 +31,49 @@ impl Metrics {
                     "the program's own recorder gets the metrics, so /metrics has only the gauges that it computes for each request"
                 );
             }
+            describe();
             super::log::register_metrics();
             metrics
         });
         INSTALLED.clone()
     }
 
-    fn new() -> (Self, Both) {
-        let (exporter, histograms) = (
-            PrometheusBuilder::new().build_recorder(),
-            Arc::<Histograms>::default(),
-        );
-        let metrics = Self {
-            exporter: exporter.handle(),
-            histograms: histograms.clone(),
-        };
-        (metrics, Both { exporter, histograms })
+    fn new() -> (Self, PrometheusRecorder) {
+        let mut builder = PrometheusBuilder::new();
+        for &(name, _, bounds) in HISTOGRAMS {
+            builder = builder
+                .set_buckets_for_metric(Matcher::Full(name.to_owned()), bounds)
+                .expect("each histogram has buckets");
+        }
+        let recorder = builder.build_recorder();
+        (Self(recorder.handle()), recorder)
     }
 
     /// Aggregates the samples of histograms, which would otherwise accumulate.
     pub(crate) fn run_upkeep(&self) {
-        self.histograms.count();
-        self.exporter.run_upkeep();
+        self.0.run_upkeep();
     }
 
     /// All metrics in the text format. `computed` has those that the node computes for this request, in the same format.
     pub(crate) fn render(&self, computed: &str) -> String {
-        self.histograms.count();
         // A gauge cannot be removed from the exporter. One whose subject is gone has no number.
-        let all = self.exporter.render() + computed;
-        let current: String = all
-            .split_inclusive('\n')
+        let all = self.0.render() + computed;
+        all.split_inclusive('\n')
             .filter(|line| !line.ends_with(" NaN\n"))
-            .collect();
-        let mut text = with_twins(&current);
-        self.histograms.write(&mut text);
-        text
+            .collect()
+    }
+}
+
+/// Gives the help texts to the recorder, which may be the program's own.
+fn describe() {
+    for &(name, help) in COUNTERS {
+        describe_counter!(name, help);
+    }
+    for &(name, help) in GAUGES {
+        describe_gauge!(name, help);
+    }
+    for &(name, help, _) in HISTOGRAMS {
+        describe_histogram!(name, help);
     }
 }
 
@@ -94,48 +95,28 @@ pub(crate) fn gauges(
     )
 }
 
-/// Adds the twins of counters and gauges to a text.
-fn with_twins(text: &str) -> String {
-    let mut twins = String::new();
-    let mut current = None;
-    for line in text.lines() {
-        // Writing into a String does not fail.
-        if let Some((own, kind)) = line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' ')) {
-            current = twin_of(own).filter(|twin| twin.bounds.is_empty());
-            if let Some(Twin { name, help, .. }) = current {
-                let _ = writeln!(twins, "# HELP {name} {help}\n# TYPE {name} {kind}");
-            }
-        } else if let Some(twin) = current
-            && let Some(sample) = line.strip_prefix(twin.of)
-        {
-            let _ = writeln!(twins, "{}{sample}", twin.name);
-        }
-    }
-    format!("{text}{twins}")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_metric_keeps_its_name_and_has_a_conventional_one_with_the_same_values() {
+    fn scrape_has_help_texts_buckets_and_the_metrics_of_the_application() {
         let (metrics, recorder) = Metrics::new();
         metrics::with_local_recorder(&recorder, || {
-            metrics::counter!("gateway.requests.count", "class" => "2xx").increment(3);
+            describe();
+            metrics::counter!("clinch_gateway_requests_total", "class" => "2xx").increment(3);
             metrics::counter!("of.the.application").increment(1);
             for turns in [1, 2, 3, 5000] {
-                metrics::histogram!("node.shard.batch.turns").record(turns);
+                metrics::histogram!("clinch_shard_batch_turns").record(turns);
             }
         });
         let text = metrics.render(&gauge(SHARDS, 2));
         for line in [
-            "gateway_requests_count{class=\"2xx\"} 3",
             "# TYPE clinch_gateway_requests_total counter",
             "clinch_gateway_requests_total{class=\"2xx\"} 3",
             "of_the_application 1",
-            "# TYPE node_shard_batch_turns summary",
-            "node_shard_batch_turns_count 4",
+            "# HELP clinch_shard_batch_turns Turns in one entry of the log.",
+            "# TYPE clinch_shard_batch_turns histogram",
             "clinch_shard_batch_turns_bucket{le=\"2\"} 2",
             "clinch_shard_batch_turns_bucket{le=\"4096\"} 3",
             "clinch_shard_batch_turns_bucket{le=\"+Inf\"} 4",
@@ -157,12 +138,15 @@ mod tests {
         assert!(metrics::set_global_recorder(recorder).is_ok());
         let of_node = Metrics::of_process();
         metrics::counter!("after.the.start").increment(1);
-        assert!(own.render("").contains("after_the_start 1"));
+        let text = own.render("");
+        assert!(
+            text.contains("after_the_start 1") && text.contains("# HELP clinch_log_lines_dropped_total ")
+        );
         assert!(of_node.render(&gauge(SHARDS, 2)).contains("clinch_shards 2"));
     }
 
     #[test]
-    fn every_metric_of_the_workspace_has_a_twin() {
+    fn every_metric_of_the_workspace_has_a_help_text() {
         for source in [
             include_str!("../metric_names.rs"),
             include_str!("../../../../../storage/src/metric_names.rs"),
@@ -173,7 +157,8 @@ mod tests {
         ] {
             for rest in source.split(": &str = \"").skip(1) {
                 let name = rest.split('"').next().unwrap();
-                let is_named = name.starts_with("clinch") || twin_of(name).is_some();
+                let is_named = COUNTERS.iter().chain(GAUGES).any(|metric| metric.0 == name)
+                    || HISTOGRAMS.iter().any(|metric| metric.0 == name);
                 assert!(is_named, "{name} is missing in scrape/names.rs");
             }
         }
