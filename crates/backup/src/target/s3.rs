@@ -4,12 +4,12 @@
 //! once, a failure is reported at once: the settings are probably wrong. Afterwards a request is repeated for [`OUTAGE_MAX`].
 //! Not here: the variables (`settings`), the renewal of keys (`keys`), and the words of an error (`failure`).
 
+mod container_token;
 mod failure;
 mod keys;
 mod settings;
 #[cfg(test)]
 mod tests;
-mod token_file;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

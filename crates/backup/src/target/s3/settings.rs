@@ -10,6 +10,8 @@ use object_store::path::Path;
 use object_store::{Certificate, ClientOptions, RetryConfig};
 use reqwest::Url;
 
+use super::container_token;
+
 const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
 const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
 const ALLOW_HTTP: &str = "AWS_ALLOW_HTTP";
@@ -19,11 +21,12 @@ const CA_FILE: &str = "SSL_CERT_FILE";
 /// The first one that is set counts.
 const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
 const REGIONS: [&str; 2] = ["AWS_REGION", "AWS_DEFAULT_REGION"];
-const SECRETS: [&str; 4] = [
+const SECRETS: [&str; 5] = [
     SECRET_KEY,
     "AWS_SESSION_TOKEN",
     "AWS_TOKEN",
     "AWS_SSE_CUSTOMER_KEY_BASE64",
+    container_token::VARIABLE,
 ];
 
 /// What is renewed together.
@@ -225,7 +228,8 @@ impl Settings {
             max_retries: 0,
             ..RetryConfig::default()
         };
-        super::token_file::take_over(builder)
+        let token = self.variables.get(container_token::VARIABLE);
+        container_token::take_over(builder, token.map(String::as_str))
             .with_bucket_name(&self.bucket)
             .with_allow_http(is_http)
             // Some stores lack the bulk request, and it reports failures inside an answer 200.

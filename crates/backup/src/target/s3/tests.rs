@@ -99,10 +99,11 @@ async fn bucket_follows_a_file_of_keys_that_is_renewed_late_and_in_parts() {
 }
 
 #[tokio::test]
-async fn token_file_of_a_container_may_end_with_a_line_end() {
+async fn token_of_a_container_comes_from_its_file_or_else_its_variable() {
     let store = Store::new().await;
     let role = [
         ("CLINCH_S3_USE_ROLE", "true"),
+        ("AWS_CONTAINER_AUTHORIZATION_TOKEN", "Basic quiet\n"),
         (
             "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
             store.file.to_str().unwrap(),
@@ -116,13 +117,18 @@ async fn token_file_of_a_container_may_end_with_a_line_end() {
         "{error}"
     );
     store.write("hush\r\n");
-    let (listed, ()) = tokio::join!(bucket.list("cuts"), async {
-        let keys =
-            r#"{"AccessKeyId":"role","SecretAccessKey":"s","Token":"t","Expiration":"2200-01-01T00:00:00Z"}"#;
-        store.expect(&["authorization: hush\r\n"], 200, keys).await;
-        store.expect(&["Credential=role/"], 200, EMPTY).await;
-    });
-    assert_eq!(listed.unwrap(), []);
+    let without_file = Bucket::new("backups", store.variables(&role[..2])).unwrap();
+    for (bucket, header) in [
+        (bucket, "authorization: hush\r\n"),
+        (without_file, "authorization: Basic quiet\r\n"),
+    ] {
+        let (listed, ()) = tokio::join!(bucket.list("cuts"), async {
+            let keys = r#"{"AccessKeyId":"role","SecretAccessKey":"s","Token":"t","Expiration":"2200-01-01T00:00:00Z"}"#;
+            store.expect(&[header], 200, keys).await;
+            store.expect(&["Credential=role/"], 200, EMPTY).await;
+        });
+        assert_eq!(listed.unwrap(), []);
+    }
     let mistyped = store.variables(&[
         role[0],
         role[1],
