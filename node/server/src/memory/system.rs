@@ -65,14 +65,8 @@ impl Resident {
             .skip(1)
             .map(str::parse::<u64>);
         let (all, of_files) = (pages.next()?.ok()?, pages.next()?.ok()?);
-        Some(all.saturating_sub(of_files) * page_bytes())
+        Some(all.saturating_sub(of_files) * rustix::param::page_size() as u64)
     }
-}
-
-#[expect(unsafe_code, reason = "the standard library does not know the size of a page")]
-fn page_bytes() -> u64 {
-    // SAFETY: the call takes an integer, and touches no memory.
-    u64::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096)
 }
 
 /// Asks the allocators to return the memory that they keep for reuse. SQLite always uses that of the system.
