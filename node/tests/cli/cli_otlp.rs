@@ -1,6 +1,7 @@
 //! A real node exports the spans of its turns to a collector.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -12,15 +13,17 @@ use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use prost::Message as _;
 use serde_json::json;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
 
 use crate::cli_support::misbehaving::Misbehaving;
 use crate::cli_support::{PATIENCE, Running, clinch, free_base, run_command, text, wait_until};
 
-/// Starts a node that sends its spans to the collector on this port.
-fn dev(dir: &Path, collector: u16) -> (Running, String) {
+/// Starts a node that sends its spans to the collector at this URL, and trusts `ca.pem` in `dir`.
+fn dev(dir: &Path, collector: &str) -> (Running, String) {
     let base = free_base(1);
     let folder = dir.join("d");
     let (port, listen) = (base.to_string(), (base + 1000).to_string());
@@ -34,10 +37,8 @@ fn dev(dir: &Path, collector: u16) -> (Running, String) {
         "--listen-port",
         &listen,
     ]);
-    command.env(
-        "OTEL_EXPORTER_OTLP_ENDPOINT",
-        format!("http://127.0.0.1:{collector}"),
-    );
+    command.env("OTEL_EXPORTER_OTLP_ENDPOINT", collector);
+    command.env("SSL_CERT_FILE", dir.join("ca.pem"));
     command.env_remove("OTEL_SERVICE_NAME");
     let node = Running::start_command(command, dir.join("log"));
     node.line();
@@ -68,11 +69,31 @@ async fn collector() -> (u16, mpsc::UnboundedReceiver<ExportTraceServiceRequest>
     (port, receiver)
 }
 
+/// Puts TLS in front of a port, with a certificate that it writes to `ca.pem` in `dir`. Returns the URL.
+async fn with_tls(dir: &Path, port: u16) -> String {
+    let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    std::fs::write(dir.join("ca.pem"), made.cert.pem()).unwrap();
+    let config = ServerConfig::builder()
+        .with_no_client_auth()
+        .with_single_cert(vec![made.cert.der().clone()], made.signing_key.into());
+    let acceptor = TlsAcceptor::from(Arc::new(config.unwrap()));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("https://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((socket, _)) = listener.accept().await {
+            let mut outer = acceptor.accept(socket).await.unwrap();
+            let mut inner = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut outer, &mut inner).await });
+        }
+    });
+    url
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn the_span_of_a_call_reaches_a_collector_as_part_of_its_callers_trace() {
+async fn the_span_of_a_call_reaches_a_collector_over_https_as_part_of_its_callers_trace() {
     let dir = tempfile::tempdir().unwrap();
     let (port, mut requests) = collector().await;
-    let (_node, gateway) = dev(dir.path(), port);
+    let (_node, gateway) = dev(dir.path(), &with_tls(dir.path(), port).await);
     let mut curl = std::process::Command::new("curl");
     curl.args([
         "-s",
@@ -147,7 +168,7 @@ async fn the_span_of_a_call_reaches_a_collector_as_part_of_its_callers_trace() {
 async fn a_collector_that_is_down_is_logged_once_and_slows_no_call() {
     let dir = tempfile::tempdir().unwrap();
     // Port 1 has no listener.
-    let (mut node, gateway) = dev(dir.path(), 1);
+    let (mut node, gateway) = dev(dir.path(), "http://127.0.0.1:1");
     let client = HttpClient::new(&gateway, None, Duration::from_secs(10));
     let key = ["ada".to_owned()];
     let dropped = || {
@@ -285,7 +306,7 @@ async fn trace_follows_calls_with_their_waits_and_links_sends_and_steps() {
 #[tokio::test(flavor = "multi_thread")]
 async fn endpoint_that_a_node_cannot_use_gets_a_warning_and_stops_no_command() {
     let dir = tempfile::tempdir().unwrap();
-    let variables = [("OTEL_EXPORTER_OTLP_ENDPOINT", "https://127.0.0.1:1")];
+    let variables = [("OTEL_EXPORTER_OTLP_ENDPOINT", "grpc://127.0.0.1:1")];
     let node = Misbehaving::start(dir.path(), dir.path().join("log"), &variables);
     let log = node.node.stderr();
     assert!(

@@ -1,4 +1,4 @@
-//! Exports the spans of turns to an OpenTelemetry collector: OTLP over HTTP, in protobuf.
+//! Exports the spans of turns to an OpenTelemetry collector: OTLP over HTTP or HTTPS, in protobuf.
 //!
 //! Invariant: turns never wait for the collector. A turn puts its span into a bounded queue, or drops it if the queue
 //! is full. One task sends the queue in batches. Spans that the collector does not accept in time are dropped and
@@ -21,11 +21,13 @@
 use std::time::Duration;
 
 use clinch_actor::trace::SPANS;
+use clinch_client::Trust;
 use clinch_types::text;
 use metrics::counter;
 use opentelemetry::Context;
 use opentelemetry::trace::TracerProvider as _;
-use opentelemetry_otlp::{SpanExporter, WithExportConfig as _};
+use opentelemetry_http::hyper::HyperClient;
+use opentelemetry_otlp::{SpanExporter, WithExportConfig as _, WithHttpConfig as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SdkTracerProvider, Span, SpanData, SpanExporter as _, SpanProcessor};
@@ -72,8 +74,7 @@ pub struct Export {
 /// and `OTEL_TRACES_EXPORTER=none`.
 ///
 /// # Errors
-/// When the address of the collector does not begin with `http://`. For TLS, run a collector next to the node that
-/// forwards the spans.
+/// When the address of the collector is no URL with `http://` or `https://`.
 pub fn layer<S>() -> anyhow::Result<Option<(impl Layer<S> + Send + Sync, Export)>>
 where
     S: Subscriber + for<'a> LookupSpan<'a> + Send + Sync,
@@ -87,8 +88,8 @@ where
         return Ok(None);
     }
     anyhow::ensure!(
-        endpoint.starts_with("http://"),
-        "{name} is {:?}: it must begin with http://",
+        endpoint.starts_with("http://") || endpoint.starts_with("https://"),
+        "{name} is {:?}: it must begin with http:// or https://",
         text::without_credentials(&endpoint)
     );
     let mut resource = Resource::builder();
@@ -96,8 +97,10 @@ where
         resource = resource.with_service_name("clinch");
     }
     let resource = resource.build();
+    let connector = Trust::default().connector(&endpoint);
     let mut exporter = SpanExporter::builder()
         .with_http()
+        .with_http_client(HyperClient::new(connector, REQUEST_MAX, None))
         .with_timeout(REQUEST_MAX)
         .build()?;
     exporter.set_resource(&resource);
@@ -124,7 +127,7 @@ where
     Ok(Some((layer, export)))
 }
 
-/// The queue of ended spans.
+/// The queue of ended spans. The SDK's `BatchSpanProcessor` would not tell how many it drops.
 #[derive(Debug)]
 struct Queue(mpsc::Sender<SpanData>);
 
