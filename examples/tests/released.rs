@@ -1,11 +1,10 @@
-//! Programs written against earlier releases compile and run with this one. A program is never changed after its release: a line
-//! that has to change here would break the program of a user.
+//! A program that follows the manual of the last release compiles and runs with this one. A line that has to change in it would break
+//! the programs of users, so it needs a gain for them, and an upgrade step in the changelog.
 
-#[path = "released/first.rs"]
-mod first;
+#[path = "released/manual.rs"]
+mod manual;
 
-/// The first release: commit cba1c21.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_of_the_first_release_compiles_and_runs() {
-    first::run().await.expect("it runs");
+async fn a_program_of_the_last_release_compiles_and_runs() {
+    manual::run().await.expect("it runs");
 }

@@ -275,13 +275,9 @@ async fn shows_releases(cluster: &LocalCluster, at: NodeId, programs: &[&Path]) 
             .await
             .unwrap();
         let shown = status["nodes"].as_array().unwrap().iter().map(|node| {
-            match (
-                node["release"].as_str().unwrap_or("-"),
-                node["commit"].as_str().unwrap_or("unknown"),
-            ) {
-                ("0.1.0", _) => "clinch 0.1.0\n".to_owned(),
-                (release, commit) => format!("clinch {release} (commit {commit})\n"),
-            }
+            let release = node["release"].as_str().unwrap_or("-");
+            let commit = node["commit"].as_str().unwrap_or("unknown");
+            format!("clinch {release} (commit {commit})\n")
         });
         if shown.eq(expected.iter().cloned()) {
             return;

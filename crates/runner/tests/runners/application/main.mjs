@@ -85,15 +85,10 @@ async function step(name, body, ...args) {
 
 async function upgrade() {
 	await step("new runners on old nodes", replaceRunners, clinch);
-	const { "a frozen node": freeze, ...kills } = FAULTS;
-	for (const [name, fault] of Object.entries(kills)) await step(`new runners on old nodes: ${name}`, fault);
-	// After a freeze, a node of 0.1.2 fails calls to the actors that its runner has lost, with any runner. So that fault lasts as long as the runner.
-	await step("new runners on old nodes: a frozen node", () => freeze(t).finally(() => (t.faults.at(-1).ended = Infinity)));
+	for (const [name, fault] of Object.entries(FAULTS)) await step(`new runners on old nodes: ${name}`, fault);
 	await step("back to old runners", replaceRunners, first);
-	t.faults.at(-1).ended = Date.now();
 	await step("old runners on new nodes", replaceNodes, clinch);
-	// No fault of a node: the preload of 0.1.2 then fails shared clients, with nodes of any release.
-	for (const [name, fault] of Object.entries(FAULTS)) if (name.includes("runner")) await step(`old runners on new nodes: ${name}`, fault);
+	for (const [name, fault] of Object.entries(FAULTS)) await step(`old runners on new nodes: ${name}`, fault);
 	await step("new runners on new nodes", replaceRunners, clinch);
 }
 
