@@ -11,7 +11,7 @@ use bytes::Bytes;
 use clinch_actor::{Error, RawHandle};
 use clinch_types::keyed::{Idempotency, KEY_HEADER, RESULT_HEADER};
 use clinch_types::{ActorError, Key, Target, code, group};
-use http::{Method, Request, StatusCode};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
@@ -229,14 +229,40 @@ impl HttpClient {
         ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, message)
     }
 
-    /// Sends a body of this content type, and reads the whole response.
+    /// Sends a body of this content type. Returns the status and the body of the response.
     async fn transfer(
         &self,
         method: Method,
         path: &str,
-        (content_type, body): (&str, Bytes),
+        content: (&str, Bytes),
         changes: bool,
     ) -> Result<(StatusCode, Bytes), ActorError> {
+        let mut request = self
+            .build(method, path, content)
+            .map_err(|reason| self.unanswered(false, &reason))?;
+        let connection = capture_connection(&mut request);
+        let response = self.response_to(request).await.map_err(|reason| {
+            self.unanswered(changes && connection.connection_metadata().is_some(), &reason)
+        })?;
+        Ok((response.status(), response.into_body()))
+    }
+
+    /// The response to `GET path`, whatever its status and its body.
+    ///
+    /// # Errors
+    /// The reason why there is no response.
+    #[doc(hidden)]
+    pub async fn get_response(&self, path: &str) -> Result<Response<Bytes>, String> {
+        let request = self.build(Method::GET, path, ("application/json", Bytes::new()))?;
+        self.response_to(request).await
+    }
+
+    fn build(
+        &self,
+        method: Method,
+        path: &str,
+        (content_type, body): (&str, Bytes),
+    ) -> Result<Request<Full<Bytes>>, String> {
         let mut request = Request::builder()
             .method(method)
             .uri(format!("{}{path}", self.base));
@@ -248,30 +274,28 @@ impl HttpClient {
         if let Some((key, _)) = self.keyed.as_deref() {
             request = request.header(KEY_HEADER, key.as_bytes());
         }
-        let mut request = request
+        request
             .header("content-type", content_type)
             .body(Full::new(body))
-            .map_err(|error| self.unanswered(false, &error.to_string()))?;
-        let connection = capture_connection(&mut request);
+            .map_err(|error| error.to_string())
+    }
+
+    /// The whole response, or the reason why there is none.
+    async fn response_to(&self, request: Request<Full<Bytes>>) -> Result<Response<Bytes>, String> {
         let exchange = async {
-            let response = self
-                .client
-                .request(request)
-                .await
-                .map_err(|error| with_tls_advice(with_cause(&error), &error))?;
-            let status = response.status();
-            if let (Some((_, result)), Some(name)) =
-                (self.keyed.as_deref(), response.headers().get(RESULT_HEADER))
+            let response = self.client.request(request).await;
+            let response = response.map_err(|error| with_tls_advice(first_cause(&error), &error))?;
+            let (head, body) = response.into_parts();
+            if let (Some((_, result)), Some(name)) = (self.keyed.as_deref(), head.headers.get(RESULT_HEADER))
             {
                 result.get_or_init(|| Idempotency::named(name.as_bytes()).unwrap_or(Idempotency::Ignored));
             }
-            let body = Limited::new(response.into_body(), ANSWER_MAX).collect().await;
-            Ok((status, body.map_err(|error| with_cause(&*error))?.to_bytes()))
+            let body = Limited::new(body, ANSWER_MAX).collect().await;
+            let body = body.map_err(|error| first_cause(&*error))?;
+            Ok(Response::from_parts(head, body.to_bytes()))
         };
         let answer = tokio::time::timeout(self.timeout, exchange).await;
-        answer
-            .unwrap_or_else(|_| Err(format!("timeout after {:?}", self.timeout)))
-            .map_err(|reason| self.unanswered(changes && connection.connection_metadata().is_some(), &reason))
+        answer.unwrap_or_else(|_| Err(format!("timeout after {:?}", self.timeout)))
     }
 
     /// Calls an action of an actor by name and key. Creates the actor if it does not exist.
@@ -336,12 +360,10 @@ impl HttpClient {
     }
 }
 
-/// The text of an error of the HTTP library with its first cause, such as "Connection refused".
-fn with_cause(error: &(dyn std::error::Error + 'static)) -> String {
-    match std::iter::successors(error.source(), |cause| cause.source()).last() {
-        Some(cause) => format!("{error}: {cause}"),
-        None => error.to_string(),
-    }
+/// The first cause of an error of the HTTP library, which says the most, as "Connection refused" does.
+fn first_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    let cause = std::iter::successors(error.source(), |cause| cause.source()).last();
+    cause.unwrap_or(error).to_string()
 }
 
 /// Removes `namespace:token@` from a URL.

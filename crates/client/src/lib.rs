@@ -22,4 +22,4 @@ pub use find::{Find, FoundActor};
 pub use http::{HttpClient, encode as percent_encode, gateway_url};
 pub use recent::Recent;
 pub use router::{BoxFuture, FindCursor, FindStep, LocalShards, RoutedCall, Router, RouterConfig};
-pub use trust::{Trust, with_tls_advice};
+pub use trust::Trust;

@@ -32,7 +32,7 @@ impl Trust {
         }
     }
 
-    /// Connects to the gateway at this URL. Only for `https` does it read the authorities of the system.
+    /// Connects to the server at this URL. Only for `https` does it read the authorities of the system.
     #[doc(hidden)]
     pub fn connector(&self, url: &str) -> HttpsConnector<HttpConnector> {
         let mut tcp = HttpConnector::new();
@@ -133,7 +133,7 @@ impl ServerCertVerifier for Verifier {
 }
 
 /// Adds the remedy to the text of a failed connection, if TLS has a usual cause for it.
-pub fn with_tls_advice(reason: String, error: &(dyn std::error::Error + 'static)) -> String {
+pub(crate) fn with_tls_advice(reason: String, error: &(dyn std::error::Error + 'static)) -> String {
     // The `source` of an I/O error skips the error that it wraps.
     let mut causes = std::iter::successors(Some(error), |&error| {
         match error.downcast_ref::<std::io::Error>() {

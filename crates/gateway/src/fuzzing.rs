@@ -151,7 +151,7 @@ pub fn trace(bytes: &[u8]) -> String {
     if trace == [0; 25] {
         return "none".to_owned();
     }
-    let hex: String = trace.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = data_encoding::HEXLOWER.encode(&trace);
     let sent = String::from_utf8_lossy(bytes).replace('-', "");
     assert!(sent.contains(&hex), "{sent} became {hex}");
     "read".to_owned()

@@ -1,12 +1,12 @@
 //! Certificates and private keys in PEM, in the forms in which they are commonly saved: with any line ends or none,
-//! after a byte order mark, indented, in quotes, or with `\n` as two characters.
+//! in UTF-8 or UTF-16, indented, in quotes, or with `\n` as two characters.
 //!
 //! Invariant: errors never contain any of the text, since it may be a key.
 
 use rustls_pki_types::pem::{PemObject as _, SectionKind};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::text::{self, TextError};
+use crate::text;
 
 const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
@@ -16,8 +16,8 @@ const DASHES: &str = "-----";
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PemError {
     /// The input is not text.
-    #[error(transparent)]
-    Text(#[from] TextError),
+    #[error("{0}")]
+    Text(String),
     /// The input is a binary format of certificates or keys.
     #[error(
         "it is not PEM but binary (DER or PKCS #12): convert it with `openssl x509`, `openssl pkey` or `openssl pkcs12`"
@@ -60,7 +60,8 @@ pub enum PemError {
 /// See [`PemError`].
 pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError> {
     const WANTED: &str = "CERTIFICATE";
-    let sections = sections(bytes, WANTED)?;
+    let text = decode(bytes)?;
+    let sections = sections(&text, WANTED)?;
     let wanted = sections
         .iter()
         .filter(|section| matches!(section.label, "CERTIFICATE" | "X509 CERTIFICATE"));
@@ -82,7 +83,8 @@ pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemErr
 /// See [`PemError`].
 pub fn private_key(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
     const WANTED: &str = "PRIVATE KEY";
-    let sections = sections(bytes, WANTED)?;
+    let text = decode(bytes)?;
+    let sections = sections(&text, WANTED)?;
     for section in &sections {
         let key = match section.label {
             "PRIVATE KEY" => PrivateKeyDer::Pkcs8(section.decode(WANTED)?.into()),
@@ -135,12 +137,15 @@ impl Section<'_> {
     }
 }
 
-fn sections<'a>(bytes: &'a [u8], wanted: &'static str) -> Result<Vec<Section<'a>>, PemError> {
+fn decode(bytes: &[u8]) -> Result<String, PemError> {
     // The first bytes of every certificate and key in DER: a sequence of more than 127 bytes.
     if matches!(bytes, [0x30, 0x81 | 0x82, ..]) {
         return Err(PemError::Binary);
     }
-    let mut rest = text::decode(bytes)?;
+    text::decode(bytes).map_err(|error| PemError::Text(error.to_string()))
+}
+
+fn sections<'a>(mut rest: &'a str, wanted: &'static str) -> Result<Vec<Section<'a>>, PemError> {
     let mut all = Vec::new();
     while let Some((_, begun)) = rest.split_once(BEGIN) {
         let cut_off = || PemError::CutOff { wanted };

@@ -1,49 +1,72 @@
 //! Text from files, settings and other parties: decoding a file, cleaning a one-line setting, and showing untrusted
 //! text on a terminal.
 //!
-//! Not here: reading the text, and validating its content.
+//! Not here: opening files, and validating their content.
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::io::{self, BufRead, Read};
 use std::path::{Path, PathBuf};
 
-/// Why the bytes of a file are not text. The message contains nothing from the file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum TextError {
-    /// UTF-16 or UTF-32. Windows programs call it "Unicode".
-    #[error("the file is saved as {encoding}: save it as UTF-8")]
-    Encoding {
-        /// The name of the encoding.
-        encoding: &'static str,
-    },
-    /// The file uses a code page, or is binary.
-    #[error("line {line} is not UTF-8: save the file as UTF-8")]
-    NotUtf8 {
-        /// The first invalid line, from 1.
-        line: usize,
-    },
-}
+use encoding_rs::{Decoder, DecoderResult, UTF_8};
 
-/// Decodes the text of a file and removes a byte order mark.
+/// The text of a file, as [`Reader`] reads it.
 ///
 /// # Errors
-/// When the file uses another encoding than UTF-8.
-pub fn decode(bytes: &[u8]) -> Result<&str, TextError> {
-    let encoding = match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Some("UTF-32"),
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Some("UTF-16"),
-        // Without a byte order mark: UTF-16 text in ASCII characters has a zero in every pair of bytes.
-        [0, 1..=255, 0, 1..=255, ..] | [1..=255, 0, 1..=255, 0, ..] => Some("UTF-16"),
-        _ => None,
-    };
-    if let Some(encoding) = encoding {
-        return Err(TextError::Encoding { encoding });
+/// When it is not text.
+pub fn decode(bytes: &[u8]) -> io::Result<String> {
+    io::read_to_string(Reader::new(bytes))
+}
+
+/// Reads a file in UTF-8, or in UTF-16 with a byte order mark, and gives UTF-8 without that mark. It replaces nothing: other bytes
+/// are an error of the kind `InvalidData`, whose message contains nothing from the file.
+pub struct Reader<R> {
+    file: R,
+    decoder: Decoder,
+    /// Decoded, and not yet read.
+    text: VecDeque<u8>,
+    /// The line that is being decoded, from 1.
+    line: usize,
+    has_ended: bool,
+}
+
+impl<R: BufRead> Reader<R> {
+    /// A reader of the file from its beginning.
+    pub fn new(file: R) -> Self {
+        Self {
+            file,
+            decoder: UTF_8.new_decoder(),
+            text: VecDeque::new(),
+            line: 1,
+            has_ended: false,
+        }
     }
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    std::str::from_utf8(bytes).map_err(|error| {
-        let before = &bytes[..error.valid_up_to()];
-        let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-        TextError::NotUtf8 { line }
-    })
+}
+
+impl<R: BufRead> Read for Reader<R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        while self.text.is_empty() && !self.has_ended {
+            let (bytes, mut part) = (self.file.fill_buf()?, [0; 8192]);
+            self.has_ended = bytes.is_empty();
+            let (result, read, written) =
+                self.decoder
+                    .decode_to_utf8_without_replacement(bytes, &mut part, self.has_ended);
+            self.file.consume(read);
+            // No text has a zero. UTF-16 without its mark has many, and may be valid UTF-8.
+            let zero = part[..written].iter().position(|byte| *byte == 0);
+            let text = &part[..zero.unwrap_or(written)];
+            self.line += text.iter().filter(|byte| **byte == b'\n').count();
+            if zero.is_some() || matches!(result, DecoderResult::Malformed(..)) {
+                let message = format!(
+                    "line {} is not text in UTF-8, or in UTF-16 with a byte order mark: save the file as UTF-8",
+                    self.line
+                );
+                return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+            }
+            self.text.extend(text);
+        }
+        self.text.read(out)
+    }
 }
 
 /// Cleans a one-line setting: removes white space, line ends and invisible characters around it, and the quotes that
@@ -125,23 +148,43 @@ pub fn visible_but(text: &str, own: impl Fn(char) -> bool) -> Cow<'_, str> {
 mod tests {
     use super::*;
 
+    fn wide(order: fn(u16) -> [u8; 2], text: &str) -> Vec<u8> {
+        text.encode_utf16().flat_map(order).collect()
+    }
+
     #[test]
-    fn a_file_is_read_as_editors_save_it_or_its_encoding_is_named() {
-        assert_eq!(decode(b"\xef\xbb\xbfnode = 1\r\n"), Ok("node = 1\r\n"));
-        assert_eq!(decode(b""), Ok(""));
-        let wide = |order: fn(u16) -> [u8; 2], text: &str| -> Vec<u8> {
-            text.encode_utf16().flat_map(order).collect()
-        };
-        for text in ["node = 1", "\u{feff}node = 1"] {
-            for order in [u16::to_le_bytes, u16::to_be_bytes] {
-                let error = decode(&wide(order, text)).unwrap_err().to_string();
-                assert!(
-                    error.contains("UTF-16") && error.contains("save it as UTF-8"),
-                    "{error}"
-                );
-            }
+    fn a_file_is_read_as_editors_and_shells_save_it() {
+        assert_eq!(decode(b"").unwrap(), "");
+        let text = "zone = 'München 🦀'\r\n".repeat(1000);
+        let marked = format!("\u{feff}{text}");
+        for bytes in [
+            text.clone().into_bytes(),
+            wide(u16::to_le_bytes, &marked),
+            wide(u16::to_be_bytes, &marked),
+            marked.into_bytes(),
+        ] {
+            assert_eq!(decode(&bytes).unwrap(), text);
+            let byte_by_byte = Reader::new(io::BufReader::with_capacity(1, &bytes[..]));
+            assert_eq!(io::read_to_string(byte_by_byte).unwrap(), text);
         }
-        assert_eq!(decode(b"a\nb\nM\xfcnchen"), Err(TextError::NotUtf8 { line: 3 }));
+    }
+
+    #[test]
+    fn a_file_that_is_not_text_is_refused_with_its_line() {
+        for (bytes, line) in [
+            (b"a\nb\nM\xfcnchen".to_vec(), 3),
+            (b"a\ncut off \xc3".to_vec(), 2),
+            (b"\xff\xfea\0\n\0\x3d\xd8b\0".to_vec(), 2),
+            (b"\xff\xfe\0\0a\0\0\0".to_vec(), 1),
+            (wide(u16::to_le_bytes, "KEY=a\n"), 1),
+            ([&b"KEY=a\n"[..], &wide(u16::to_le_bytes, "URL=b\n")].concat(), 2),
+        ] {
+            let error = decode(&bytes).unwrap_err().to_string();
+            assert!(
+                error.starts_with(&format!("line {line} is not text")),
+                "{bytes:?}: {error}"
+            );
+        }
     }
 
     #[test]

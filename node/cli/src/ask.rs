@@ -1,21 +1,12 @@
 //! One `GET` request to a gateway, for commands that need the status and the clock of a response as well as its body.
 
-use std::error::Error;
 use std::time::{Duration, UNIX_EPOCH};
 
-use bytes::Bytes;
-use clinch_client::{Trust, with_tls_advice};
-use clinch_types::{Clock as _, WallMs};
-use http::header::{AUTHORIZATION, DATE};
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
-use serde_json::Value;
-
+use clinch_client::{HttpClient, Trust};
 use clinch_server::SystemClock;
-
-/// Maximum size of a response, in bytes.
-const ANSWER_MAX: usize = 16 << 20;
+use clinch_types::{Clock as _, WallMs};
+use http::header::DATE;
+use serde_json::Value;
 
 /// How to reach gateways.
 pub(super) struct Reach {
@@ -50,36 +41,13 @@ pub(super) async fn get(
     token: Option<&str>,
     Reach { trust, timeout }: &Reach,
 ) -> Result<Answer, String> {
-    let answer = tokio::time::timeout(*timeout, exchange(gateway, path, token, trust)).await;
-    let answer = answer.map_err(|_| format!("no response within {timeout:?}"))?;
-    // The first cause says the most, as "Connection refused" does.
-    answer.map_err(|error| {
-        let error: &(dyn Error + 'static) = &*error;
-        let cause = std::iter::successors(error.source(), |cause| (*cause).source()).last();
-        with_tls_advice(cause.unwrap_or(error).to_string(), error)
-    })
-}
-
-async fn exchange(
-    gateway: &str,
-    path: &str,
-    token: Option<&str>,
-    trust: &Trust,
-) -> Result<Answer, Box<dyn Error + Send + Sync>> {
-    let mut request = http::Request::get(format!("{}{path}", gateway.trim_end_matches('/')));
-    if let Some(token) = token {
-        request = request.header(AUTHORIZATION, format!("Bearer {token}").into_bytes());
-    }
-    let client = Client::builder(TokioExecutor::new()).build(trust.connector(gateway));
-    let response = client.request(request.body(Empty::<Bytes>::new())?).await?;
-    let (head, body) = response.into_parts();
-    let date = head.headers.get(DATE).and_then(|date| date.to_str().ok());
-    let ahead_ms = date.and_then(|date| ahead_ms(date, SystemClock.wall()));
-    let body = Limited::new(body, ANSWER_MAX).collect().await?.to_bytes();
+    let client = HttpClient::trusting(trust, gateway, token.map(str::to_owned), *timeout);
+    let response = client.get_response(path).await?;
+    let date = response.headers().get(DATE).and_then(|date| date.to_str().ok());
     Ok(Answer {
-        status: head.status.as_u16(),
-        body: serde_json::from_slice(&body).unwrap_or(Value::Null),
-        ahead_ms,
+        status: response.status().as_u16(),
+        body: serde_json::from_slice(response.body()).unwrap_or(Value::Null),
+        ahead_ms: date.and_then(|date| ahead_ms(date, SystemClock.wall())),
     })
 }
 

@@ -1,6 +1,7 @@
 //! The one spelling of durations in all flags, as in `500ms`, `1.5h` or `1h30m`.
 //!
 //! Invariant: a flag that was released with a plain number keeps the unit of that number.
+//! Not `humantime`: its year has 365.25 days, so `10y` would exceed the life of a CA, and it reads `1M` as a month.
 
 use std::time::Duration;
 

@@ -46,7 +46,7 @@ const ARROWS: [(&str, &[&str]); 30] = [
     (TRANSPORT, &[TYPES]),
     (BACKUP, &[TYPES]),
     (MACROS, &[]),
-    (SQL, &[]),
+    (SQL, &[TYPES]),
     (ACTOR, &[TYPES, MACROS, SQL]),
     (SHARD, &[TYPES, SEAMS, STORAGE, ACTOR]),
     (RAFT, &[TYPES, SEAMS, STORAGE, TRANSPORT, MEMBERSHIP]),

@@ -1,6 +1,7 @@
 //! The manifest of a cut: `{"sha256":"HASH","cut":CUT}`, where the hash is that of the bytes of `CUT`.
 
 use clinch_types::{ShardId, WallMs};
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
 use super::{FORMAT, sha256, unknown_format};
@@ -160,7 +161,7 @@ impl Manifest {
 }
 
 fn hash_of(bytes: &[u8]) -> String {
-    sha256(bytes).map(|byte| format!("{byte:02x}")).concat()
+    HEXLOWER.encode(&sha256(bytes))
 }
 
 /// Bytes as a `zstd` frame in base64. The slot table of a state has kilobytes of few values.

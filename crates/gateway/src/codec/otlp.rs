@@ -5,6 +5,7 @@
 //! Not here: which turns are remembered (`clinch-shard`).
 
 use clinch_types::{ActorId, CallMeta, TurnOutcome, TurnTrace};
+use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 
 /// `SPAN_KIND_INTERNAL` and `SPAN_KIND_SERVER` of OTLP.
@@ -88,7 +89,7 @@ fn span(turn: &TurnTrace, actor: ActorId) -> Value {
         "status": status,
     });
     if turn.trace != [0; 25] {
-        span["parentSpanId"] = json!(hex(&turn.trace[16..24]));
+        span["parentSpanId"] = json!(HEXLOWER.encode(&turn.trace[16..24]));
     }
     span
 }
@@ -100,7 +101,7 @@ fn span_id(turn: &TurnTrace) -> u64 {
 
 fn trace_id(turn: &TurnTrace, actor: ActorId) -> String {
     if turn.trace != [0; 25] {
-        return hex(&turn.trace[..16]);
+        return HEXLOWER.encode(&turn.trace[..16]);
     }
     let request = turn.request;
     let id = match request.seq {
@@ -108,10 +109,6 @@ fn trace_id(turn: &TurnTrace, actor: ActorId) -> String {
         seq => request.session.0.wrapping_add(seq.into()),
     };
     format!("{:032x}", id.max(1))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

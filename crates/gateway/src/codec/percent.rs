@@ -1,4 +1,6 @@
 //! Percent-decoding that refuses invalid encodings instead of passing them on.
+//!
+//! `form_urlencoded` replaces invalid UTF-8 and keeps a stray `%`, so two different keys could reach one actor.
 
 use std::borrow::Cow;
 
@@ -15,6 +17,13 @@ pub(crate) fn path(text: &str) -> Result<Cow<'_, str>, BadEncoding> {
 /// Decodes a value of a query string, where `+` is a space.
 pub(crate) fn form(text: &str) -> Result<Cow<'_, str>, BadEncoding> {
     decode(text, true)
+}
+
+/// The names and values of a query string, still encoded. A name without `=` has an empty value.
+pub(crate) fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
+    query
+        .split('&')
+        .map(|part| part.split_once('=').unwrap_or((part, "")))
 }
 
 fn decode(text: &str, plus: bool) -> Result<Cow<'_, str>, BadEncoding> {

@@ -16,6 +16,7 @@ use super::state_edit::StateEdit;
 use super::{Hosted, counting, headers_for, path_of};
 use crate::backend::StreamBody;
 use crate::call;
+use crate::codec::percent;
 use crate::http::address::{Address, shown};
 use crate::http::body::ACTION_MAX;
 use crate::http::error::HttpError;
@@ -61,7 +62,7 @@ pub(crate) async fn inspect(
         super::inspector_token(gateway, &hosted, &address.who, call::bearer(request.headers())),
     );
     let token = token.await?;
-    let is_forced = address.query.split('&').any(|pair| pair == "force=true");
+    let is_forced = percent::pairs(&address.query).any(|pair| pair == ("force", "true"));
     if request.method() == http::Method::PATCH && address.path == "/inspector/state" && !is_forced {
         let _permit = gateway.admit()?;
         let edit = StateEdit {

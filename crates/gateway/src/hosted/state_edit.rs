@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ciborium::Value as Cbor;
 use clinch_runner::{Request, Upload};
+use data_encoding::HEXLOWER_PERMISSIVE;
 use futures_util::TryStreamExt as _;
 use serde_json::{Value as Json, json};
 
@@ -58,7 +59,8 @@ impl StateEdit<'_> {
                 let found = self
                     .ask("POST", "database/execute", query.to_string().into())
                     .await?;
-                found["rows"][0]["state"].as_str().and_then(from_hex)
+                let hex = found["rows"][0]["state"].as_str();
+                hex.and_then(|hex| HEXLOWER_PERMISSIVE.decode(hex.as_bytes()).ok())
             }
         };
         let state = bytes.and_then(|bytes| match bytes.is_empty() {
@@ -99,11 +101,6 @@ fn refusal(why: &str) -> HttpError {
     HttpError::invalid_input(format!(
         "the state is not replaced: {why}. Change it in an action, or accept the loss with --force (`?force=true`)"
     ))
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-    (0..text.len()).step_by(2).map(byte).collect()
 }
 
 /// From 2.3 on, RivetKit stores some values as `["$Type", content]`. It doubles the `$` of a real array of that form.

@@ -145,8 +145,8 @@ pub(crate) fn is_by_header(headers: &HeaderMap) -> bool {
 
 /// The token in an address that [`parse`] refuses, if one can be found.
 pub(crate) fn token_in(uri: &Uri) -> Option<Cow<'_, str>> {
-    let mut query = uri.query().unwrap_or_default().split('&');
-    if let Some(token) = query.find_map(|part| part.strip_prefix("rvt-token=")) {
+    let mut query = percent::pairs(uri.query().unwrap_or_default());
+    if let Some((_, token)) = query.find(|(name, _)| *name == "rvt-token") {
         return percent::form(token).ok();
     }
     let segment = uri.path().strip_prefix(PREFIX)?.split('/').next()?;
@@ -154,7 +154,7 @@ pub(crate) fn token_in(uri: &Uri) -> Option<Cow<'_, str>> {
 }
 
 fn has_parameters(query: &str) -> bool {
-    query.split('&').any(|part| part.starts_with(PARAMETER_PREFIX))
+    percent::pairs(query).any(|(name, _)| name.starts_with(PARAMETER_PREFIX))
 }
 
 /// `/actors/NAME/http/PATH`: an alias of `/gateway/NAME/request/PATH`, for actors addressed by the query.

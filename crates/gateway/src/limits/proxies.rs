@@ -9,6 +9,7 @@ use std::str::FromStr;
 
 use clinch_types::text;
 use http::{HeaderMap, HeaderName};
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -16,29 +17,16 @@ const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 /// An IP address, or a range of addresses like `10.0.0.0/8`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Network {
-    address: IpAddr,
-    /// The number of leading bits that all its addresses share.
-    prefix: u32,
-}
+pub struct Network(IpNet);
 
 /// A text that is not a [`Network`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not an IP address or a network: write it like 10.0.0.7, 10.0.0.0/8 or fd00::/8")]
 pub struct NetworkError(String);
 
-/// An address as a number, and how many bits it has.
-fn bits(address: IpAddr) -> (u128, u32) {
-    match address {
-        IpAddr::V4(v4) => (v4.to_bits().into(), 32),
-        IpAddr::V6(v6) => (v6.to_bits(), 128),
-    }
-}
-
 impl Network {
     fn contains(&self, address: IpAddr) -> bool {
-        let ((ours, width), (theirs, their_width)) = (bits(self.address), bits(address.to_canonical()));
-        width == their_width && (ours ^ theirs).unbounded_shr(width - self.prefix) == 0
+        self.0.contains(&address.to_canonical())
     }
 }
 
@@ -47,11 +35,13 @@ impl FromStr for Network {
 
     fn from_str(typed: &str) -> Result<Self, NetworkError> {
         let read = |bare: &str| {
+            // The parser of `IpNet` refuses a bare address, and reads the ambiguous `010.0.0.1` as decimal.
             let (address, prefix) = bare.split_once('/').map_or((bare, None), |(a, p)| (a, Some(p)));
             let address = address.parse::<IpAddr>().ok()?.to_canonical();
-            let width = bits(address).1;
-            let prefix = prefix.map_or(Ok(width), str::parse).ok()?;
-            (prefix <= width).then_some(Self { address, prefix })
+            match prefix {
+                Some(prefix) => IpNet::new(address, prefix.parse().ok()?).ok().map(Self),
+                None => Some(Self(address.into())),
+            }
         };
         read(text::setting(typed)).ok_or_else(|| NetworkError(text::without_credentials(typed).to_string()))
     }
@@ -67,7 +57,7 @@ impl TryFrom<String> for Network {
 
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, self.prefix)
+        write!(f, "{}", self.0)
     }
 }
 
@@ -121,7 +111,14 @@ mod tests {
             assert!(!network.contains(outside.parse().unwrap()), "{network}");
             assert_eq!(network.to_string().parse(), Ok(network));
         }
-        for wrong in ["", "proxy.example", "10.0.0.0/33", "10.0.0.0/", "10.0.0.1:80"] {
+        for wrong in [
+            "",
+            "proxy.example",
+            "10.0.0.0/33",
+            "10.0.0.0/",
+            "010.0.0.0/8",
+            "10.0.0.1:80",
+        ] {
             assert!(wrong.parse::<Network>().is_err(), "{wrong}");
         }
     }

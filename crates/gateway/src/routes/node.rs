@@ -5,6 +5,7 @@ use http::StatusCode;
 use http::header::{ACCEPT, USER_AGENT};
 use serde_json::{Map, Value, json};
 
+use crate::codec::percent;
 use crate::http::address::{self, shown};
 use crate::http::error::HttpError;
 use crate::http::response::{json_of, respond};
@@ -50,15 +51,12 @@ pub(super) fn fanout(gateway: &Gateway) -> Value {
 /// With `shards=all`, the question is whether every shard can be served, and not whether this node should get traffic. With
 /// `replicas=all`, it is whether a node may be stopped.
 pub(super) fn ready(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
-    let is_all = |name: &str| {
-        let mut query = request.query().split('&');
-        match query.find_map(|part| part.strip_prefix(name)?.strip_prefix('=')) {
-            None => Ok(false),
-            Some("all") => Ok(true),
-            Some(other) => {
-                let message = format!("{name} is {}: write {name}=all, or leave it out", shown(other));
-                Err(HttpError::invalid_input(message))
-            }
+    let is_all = |name: &str| match percent::pairs(request.query()).find(|(given, _)| *given == name) {
+        None => Ok(false),
+        Some((_, "all")) => Ok(true),
+        Some((_, other)) => {
+            let message = format!("{name} is {}: write {name}=all, or leave it out", shown(other));
+            Err(HttpError::invalid_input(message))
         }
     };
     let degraded = || gateway.backend.status()["degraded"].as_str().map(str::to_owned);

@@ -1,5 +1,6 @@
 //! The query parameters of the administrative routes, and of those for runners.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use http::Uri;
@@ -8,23 +9,23 @@ use crate::codec::percent;
 use crate::http::address::shown;
 use crate::http::error::HttpError;
 
+/// Decodes the value of a parameter.
+pub(crate) fn decoded(name: &str, value: &str) -> Result<String, HttpError> {
+    percent::form(value)
+        .map(Cow::into_owned)
+        .map_err(|e| HttpError::bad_request(format!("{e} in the parameter {}", shown(name))))
+}
+
 /// The decoded parameters of a request.
 pub(crate) struct Parameters(BTreeMap<String, String>);
 
 impl Parameters {
     /// Ignores unknown parameters.
     pub(crate) fn read(uri: &Uri) -> Result<Self, HttpError> {
-        let parts = uri.query().unwrap_or_default().split('&').map(|part| {
-            let (name, value) = part.split_once('=').unwrap_or((part, ""));
-            match percent::form(value) {
-                Ok(value) => Ok((name.to_owned(), value.into_owned())),
-                Err(e) => Err(HttpError::bad_request(format!(
-                    "{e} in the parameter {}",
-                    shown(name)
-                ))),
-            }
-        });
-        parts.collect::<Result<_, _>>().map(Self)
+        percent::pairs(uri.query().unwrap_or_default())
+            .map(|(name, value)| Ok((name.to_owned(), decoded(name, value)?)))
+            .collect::<Result<_, _>>()
+            .map(Self)
     }
 
     /// Refuses unknown parameters. A change that ignores `dry-run` or `namespace` does more than its sender wants.

@@ -71,9 +71,8 @@ pub(crate) fn refuse_in_head(uri: &Uri, headers: &HeaderMap, has_parameter: bool
     let query = uri.query().unwrap_or_default();
     if !has_parameter {
         refuse_in_form(query)?;
-    } else if query
-        .split('&')
-        .filter(|part| part.starts_with("dry-run"))
+    } else if percent::pairs(query)
+        .filter(|(name, _)| name.starts_with("dry-run"))
         .count()
         > 1
     {

@@ -119,8 +119,8 @@ impl RouteRequest {
 
     /// Whether a value passes the filter with these names. Each parameter may be repeated, and may be a list with commas.
     pub(crate) fn filter(&self, names: &[&str]) -> impl Fn(&str) -> bool + use<> {
-        let pairs = self.query().split('&').filter_map(|pair| pair.split_once('='));
-        let given = pairs.filter(|(name, list)| names.contains(name) && !list.is_empty());
+        let given =
+            percent::pairs(self.query()).filter(|(name, list)| names.contains(name) && !list.is_empty());
         let lists =
             Vec::from_iter(given.map(|(_, list)| percent::form(list).unwrap_or_default().into_owned()));
         move |value| {

@@ -2,15 +2,16 @@
 //!
 //! Invariant: only an admin sets the URL. Redirects are not followed, and a failure is shown only by its status and error code.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
+use clinch_client::Trust;
 use clinch_types::ActorError;
 use http::{HeaderName, HeaderValue, Method, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
@@ -74,18 +75,11 @@ impl Web {
         headers: &[(&str, &str)],
         body: Option<Vec<u8>>,
     ) -> Result<Incoming, String> {
-        let client = self.0.get_or_init(|| {
-            #[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
-            let provider = || Arc::new(rustls::crypto::ring::default_provider());
-            let builder = HttpsConnectorBuilder::new().with_provider_and_native_roots(provider()).unwrap_or_else(|error| {
-                tracing::warn!(%error, "the system has no certificates, so serverless runners cannot be reached by HTTPS");
-                let config = rustls::ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
-                let config = config.expect("the provider has the default versions");
-                let config = config.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth();
-                HttpsConnectorBuilder::new().with_tls_config(config)
-            });
-            Client::builder(TokioExecutor::new()).build(builder.https_or_http().enable_http1().build())
-        });
+        // One client serves all pools, so it always needs the authorities of the system.
+        let connector = || Trust::default().connector("https:");
+        let client = self
+            .0
+            .get_or_init(|| Client::builder(TokioExecutor::new()).build(connector()));
         let mut request = http::Request::builder()
             .method(if body.is_some() { Method::POST } else { Method::GET })
             .uri(format!("{}{path}", to.url.trim_end_matches('/')))

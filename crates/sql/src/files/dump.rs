@@ -1,8 +1,9 @@
 //! Runs a text of SQL in an empty temporary database, a few lines at a time.
 
 use std::ffi::CString;
-use std::io::BufRead;
+use std::io::{BufRead, BufReader, ErrorKind};
 
+use clinch_types::text;
 use fallible_iterator::FallibleIterator as _;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::{Batch, Connection, ffi};
@@ -19,7 +20,8 @@ const STATEMENT_MAX: usize = 256 << 20;
 const SHOWN_MAX: usize = 60;
 
 /// `None` if it needs the tables of a `target`.
-pub(super) fn run(mut text: impl BufRead, target: Option<&Connection>) -> Result<Option<Connection>, Error> {
+pub(super) fn run(file: impl BufRead, target: Option<&Connection>) -> Result<Option<Connection>, Error> {
+    let mut text = BufReader::new(text::Reader::new(file));
     let mut sqlite = Connection::open("")?;
     sqlite.execute_batch("PRAGMA foreign_keys = OFF; PRAGMA journal_mode = MEMORY")?;
     set_authorizer(&mut sqlite, Some(authorize))?;
@@ -31,19 +33,22 @@ pub(super) fn run(mut text: impl BufRead, target: Option<&Connection>) -> Result
         let mut line = Vec::new();
         std::io::Read::take(&mut text, (STATEMENT_MAX + 1 - lines.len()) as u64)
             .read_until(b'\n', &mut line)
-            .map_err(failed)?;
-        let line = str::from_utf8(&line).ok().filter(|line| !line.contains('\0')).ok_or_else(|| {
-            failed(format!("it is no SQLite database, and line {number} is not UTF-8 text: unpack the file, or save it as UTF-8"))
-        })?;
+            .map_err(|error| match error.kind() {
+                ErrorKind::InvalidData => {
+                    failed(format!("it is no SQLite database, and {error}, or unpack it"))
+                }
+                _ => failed(error),
+            })?;
         if lines.trim_ascii().is_empty() {
             first = number;
         }
-        lines += line;
-        if lines.len() > STATEMENT_MAX {
+        if lines.len() + line.len() > STATEMENT_MAX {
             return Err(failed(format!(
                 "the statement in line {first} has more than {STATEMENT_MAX} bytes: split it"
             )));
         }
+        let line = str::from_utf8(&line).map_err(failed)?;
+        lines += line;
         open = open_after(line, open);
         if (line.is_empty()
             || (open.is_none() && line.trim_ascii_end().ends_with(';') && is_complete(&lines)))

@@ -3,12 +3,11 @@
 //! Invariant: others can never read a secret, not even for a moment: the file is created with its final mode. A file is
 //! replaced completely or not at all.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::Write;
 use std::path::Path;
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
+use ::pem::{EncodeConfig, LineEnding, Pem, encode_config};
 use clinch_types::pem::{self, PemError};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
@@ -87,35 +86,23 @@ fn unusable(path: &Path) -> impl FnOnce(PemError) -> IdentityError + '_ {
 
 /// Replaces a file atomically. The new file has its final mode from the start.
 pub(super) fn write(path: &Path, text: &str, mode: u32) -> Result<(), IdentityError> {
-    let draft = path.with_extension("new");
     let written = (|| {
-        // A temporary file left by a crash may have another mode.
-        match fs::remove_file(&draft) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
-        let mut options = OpenOptions::new();
-        options.write(true).create_new(true);
+        let mut builder = tempfile::Builder::new();
         #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
+        builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(mode));
         #[cfg(not(unix))]
         let _ = mode;
-        let mut file = options.open(&draft)?;
+        let mut file = builder.tempfile_in(path.parent().unwrap_or(path))?;
         file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&draft, path)
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        Ok(())
     })();
     written.map_err(failed(path))
 }
 
 /// Encodes DER bytes as PEM text.
 pub(super) fn to_pem(label: &str, der: &[u8]) -> String {
-    let body = BASE64_STANDARD.encode(der);
-    let mut text = format!("-----BEGIN {label}-----\n");
-    for start in (0..body.len()).step_by(64) {
-        text.push_str(&body[start..body.len().min(start + 64)]);
-        text.push('\n');
-    }
-    text.push_str(&format!("-----END {label}-----\n"));
-    text
+    let config = EncodeConfig::new().set_line_ending(LineEnding::LF);
+    encode_config(&Pem::new(label, der), config)
 }

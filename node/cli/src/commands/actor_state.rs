@@ -95,7 +95,7 @@ fn read(file: &Path) -> Outcome<String> {
     let refused = |why: String| Failure::usage(format!("--replace {}: {why}", file.display()));
     let bytes = bytes.map_err(|error| refused(error.to_string()))?;
     let text = clinch_types::text::decode(&bytes).map_err(|error| refused(error.to_string()))?;
-    serde_json::from_str::<IgnoredAny>(text)
+    serde_json::from_str::<IgnoredAny>(&text)
         .map_err(|error| refused(format!("this is not JSON: {error}")))?;
-    Ok(text.to_owned())
+    Ok(text)
 }

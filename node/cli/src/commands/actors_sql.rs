@@ -15,6 +15,7 @@ use clinch_client::{HttpClient, percent_encode};
 use clinch_shard::images::Name;
 use clinch_types::text::visible;
 use clinch_types::{code, group};
+use data_encoding::HEXLOWER;
 use http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -239,8 +240,7 @@ fn cell_text(cell: &Value) -> String {
         (_, Some("$BigInt"), Some(digits)) => digits.to_owned(),
         (_, Some("$Uint8Array"), Some(bytes)) => {
             let bytes = STANDARD.decode(bytes).unwrap_or_default();
-            let digits: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            format!("x'{}'", digits.concat())
+            format!("x'{}'", HEXLOWER.encode(&bytes))
         }
         _ => cell.to_string(),
     }

@@ -8,6 +8,7 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use clinch_transport::{CertBundle, PeerId, check_identity};
 use clinch_types::{Clock as _, NodeId};
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
@@ -50,11 +51,7 @@ pub(super) struct Manifest {
 pub(super) type Files = BTreeMap<String, String>;
 
 pub(super) fn sha256(bytes: impl AsRef<[u8]>) -> String {
-    ring::digest::digest(&ring::digest::SHA256, bytes.as_ref())
-        .as_ref()
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    HEXLOWER.encode(ring::digest::digest(&ring::digest::SHA256, bytes.as_ref()).as_ref())
 }
 
 pub(super) fn format_for(cluster: &Cluster) -> u32 {

@@ -68,11 +68,8 @@ fn write(path: &Path, bytes: impl AsRef<[u8]>, mode: u32, owner: Option<u32>) ->
 /// The text of a file. `None` if it does not exist.
 fn read(path: &Path) -> anyhow::Result<Option<String>> {
     let text = match input::read(path, input::SETTINGS_MIB) {
-        Ok(bytes) => clinch_types::text::decode(&bytes)
-            .map(str::to_owned)
-            .map_err(anyhow::Error::new),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => Err(error.into()),
+        read => read.and_then(|bytes| clinch_types::text::decode(&bytes)),
     };
     text.map(Some).with_context(|| path.display().to_string())
 }

@@ -49,9 +49,9 @@ struct Line {
 /// The actors in the file of `--list`, with the ids that their lines have.
 pub(crate) fn read_list(list: &Path, within: &InNamespace) -> Outcome<BTreeSet<(Name, Option<ActorId>)>> {
     let read = || {
-        let bytes = input::read_or_stdin(list, LIST_MIB)?;
+        let text = text::decode(&input::read_or_stdin(list, LIST_MIB)?)?;
         let mut lines = BTreeSet::new();
-        for line in serde_json::Deserializer::from_str(text::decode(&bytes)?).into_iter() {
+        for line in serde_json::Deserializer::from_str(&text).into_iter() {
             let line: Line = line.context("these are not the lines of `clinch actors find --json`")?;
             let name = Name {
                 namespace: line.namespace.unwrap_or_else(|| within.name().to_owned()),

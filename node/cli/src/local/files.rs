@@ -128,7 +128,7 @@ pub(super) fn prepare(
 
 /// The existing configuration of a node, if there is one.
 fn old_config(path: &Path) -> anyhow::Result<Option<NodeConfig>> {
-    let text = match std::fs::read_to_string(path) {
+    let text = match std::fs::read(path).and_then(|bytes| clinch_types::text::decode(&bytes)) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error).with_context(|| format!("reading {}", path.display())),

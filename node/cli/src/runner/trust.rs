@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clinch_server::internal::input;
+use clinch_types::text;
 
 /// Where systems keep the CAs that `SSL_CERT_FILE` replaces.
 const OF_SYSTEM: [&str; 4] = [
@@ -29,7 +30,7 @@ pub(super) fn add(command: &mut Command, ca: &Path, folder: Option<&Path>) {
         let may_replace = given.is_none() && folder.is_some();
         let mut files = given.into_iter().chain(defaults.iter().map(PathBuf::from));
         let others = files.find_map(|file| input::read(&file, input::SETTINGS_MIB).ok());
-        match others.map_or_else(|| Ok(ca.to_owned()), |others| joined(ca, &others, folder)) {
+        match joined(ca, others.as_deref(), folder) {
             Ok(file) => _ = command.env(name, file),
             // No system trusts the CA of a cluster folder.
             Err(error) if may_replace => {
@@ -47,10 +48,15 @@ pub(super) fn add(command: &mut Command, ca: &Path, folder: Option<&Path>) {
     }
 }
 
-/// A file with all CAs. It outlives this process, so its content gives it its name, and later starts replace it.
-fn joined(ca: &Path, others: &[u8], folder: Option<&Path>) -> std::io::Result<PathBuf> {
-    let own = std::fs::read(ca)?;
-    let all = [others, own.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&own)].join(&b'\n');
+/// A file with all CAs, in the UTF-8 that runners read. A new one outlives this process, so its content gives it its name, and later
+/// starts replace it.
+fn joined(ca: &Path, others: Option<&[u8]>, folder: Option<&Path>) -> std::io::Result<PathBuf> {
+    let saved = std::fs::read(ca)?;
+    let own = text::decode(&saved)?.into_bytes();
+    if others.is_none() && own == saved {
+        return Ok(ca.to_owned());
+    }
+    let all = [others.unwrap_or_default(), &own].join(&b'\n');
     let name = format!(
         "clinch-trust-{}-{:032x}.pem",
         rustix::process::geteuid().as_raw(),
@@ -69,4 +75,20 @@ fn joined(ca: &Path, others: &[u8], folder: Option<&Path>) -> std::io::Result<Pa
     folder
         .and_then(|folder| write_in(folder).ok())
         .map_or_else(temporary, Ok)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ca_in_utf_16_reaches_the_runner_in_utf_8() {
+        let dir = tempfile::tempdir().unwrap();
+        let (ca, folder) = (dir.path().join("ca.pem"), Some(dir.path()));
+        std::fs::write(&ca, "CA").unwrap();
+        assert_eq!(joined(&ca, None, folder).unwrap(), ca);
+        std::fs::write(&ca, b"\xff\xfeC\0A\0").unwrap();
+        let written = joined(&ca, None, folder).unwrap();
+        assert_eq!(std::fs::read_to_string(written).unwrap().trim(), "CA");
+    }
 }

@@ -60,8 +60,8 @@ pub(super) fn add_preload(command: &mut Command) {
 
 /// Whether the command, or a script of the package in this folder, has the word `deno`.
 fn may_run_deno(command: &Command) -> bool {
-    let package = std::fs::read("package.json").unwrap_or_default();
-    let package: serde_json::Value = serde_json::from_slice(&package).unwrap_or_default();
+    let package = std::fs::read("package.json").and_then(|bytes| clinch_types::text::decode(&bytes));
+    let package: serde_json::Value = serde_json::from_str(&package.unwrap_or_default()).unwrap_or_default();
     let words = command.get_args().chain([command.get_program()]);
     words
         .map(|word| word.to_string_lossy().into_owned())

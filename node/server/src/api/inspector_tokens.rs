@@ -90,7 +90,7 @@ mod tests {
     fn a_token_is_of_one_actor_and_one_secret_and_never_changes() {
         let actor = |number| ActorId::new(RegionId(0), Slot(3), number);
         let made = token(&[1; 32], actor(9));
-        let hex: String = made.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = data_encoding::HEXLOWER.encode(&made);
         assert_eq!(hex, GOLDEN, "users have stored tokens, so they must not change");
         assert!(is_token(&[1; 32], actor(9), &made));
         assert!(!is_token(&[1; 32], actor(8), &made));

@@ -3,6 +3,7 @@
 //! Not here: checking the token of a request (`api::auth`).
 
 use clinch_types::text;
+use data_encoding::HEXLOWER_PERMISSIVE;
 use serde::{Deserialize, Serialize};
 
 /// One token that the gateway accepts.
@@ -46,8 +47,7 @@ impl std::fmt::Debug for Sha256 {
 
 impl Serialize for Sha256 {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let text: String = self.0.iter().map(|byte| format!("{byte:02x}")).collect();
-        serializer.serialize_str(&text)
+        serializer.serialize_str(&HEXLOWER_PERMISSIVE.encode(&self.0))
     }
 }
 
@@ -63,15 +63,8 @@ impl<'de> Deserialize<'de> for Sha256 {
                 text.chars().count()
             ))
         };
-        if (text.len(), digits) != (64, 64) {
-            return Err(bad());
-        }
-        let mut bytes = [0; 32];
-        for (byte, digits) in bytes.iter_mut().zip(text.as_bytes().chunks(2)) {
-            let digits = std::str::from_utf8(digits).map_err(|_| bad())?;
-            *byte = u8::from_str_radix(digits, 16).map_err(|_| bad())?;
-        }
-        Ok(Self(bytes))
+        let bytes = HEXLOWER_PERMISSIVE.decode(text.as_bytes()).map_err(|_| bad())?;
+        bytes.try_into().map(Self).map_err(|_| bad())
     }
 }
 

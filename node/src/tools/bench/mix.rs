@@ -64,7 +64,7 @@ pub(super) struct Mix {
 
 fn read(path: &Path) -> anyhow::Result<File> {
     let file: File =
-        toml::from_str(text::decode(&input::read(path, input::SETTINGS_MIB)?)?).map_err(|error| {
+        toml::from_str(&text::decode(&input::read(path, input::SETTINGS_MIB)?)?).map_err(|error| {
             anyhow::anyhow!("{error}The sections are [[call]] and [[listen]], and placeholders need quotes")
         })?;
     ensure!(

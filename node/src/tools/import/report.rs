@@ -14,6 +14,7 @@ use clinch_runner::import::Piece;
 use clinch_types::{ActorId, text};
 use serde::Serialize;
 use serde_json::{Value, json};
+use tempfile::NamedTempFile;
 
 use super::problem::Result;
 use super::rivet::Actor;
@@ -88,10 +89,10 @@ impl Report {
             if last.len() == count || last.is_empty() {
                 return Ok(());
             }
-            let new = path.with_added_extension("new");
-            let mut file = BufWriter::new(File::create(&new)?);
-            file.get_ref()
+            let new = NamedTempFile::new_in(path.parent().unwrap_or(&path))?;
+            new.as_file()
                 .set_permissions(self.ids.metadata()?.permissions())?;
+            let mut file = BufWriter::new(new);
             for (number, row) in rows()? {
                 let row = row?;
                 if old_id(&row).is_some_and(|id| last.get(&id) == Some(&number)) {
@@ -99,8 +100,10 @@ impl Report {
                     file.write_all(b"\n")?;
                 }
             }
-            file.into_inner()?.sync_all()?;
-            std::fs::rename(new, &path)
+            let new = file.into_inner()?;
+            new.as_file().sync_all()?;
+            new.persist(&path)?;
+            std::io::Result::Ok(())
         };
         if self.ids.metadata().is_ok_and(|file| file.is_file())
             && let Err(error) = compact()

@@ -79,7 +79,13 @@ fn dump_goes_into_an_actor_that_loses_no_write_and_its_export_into_another() {
             "ok"
         );
     }
-    site.write("other", "CREATE TABLE [my \"notes\"] AS SELECT 'three' AS text");
+    // As `>` of PowerShell saves it.
+    let dump = "\u{feff}CREATE TABLE [my \"notes\"]\r\nAS SELECT 'three' AS text;\r\n";
+    std::fs::write(
+        folder.join("other"),
+        Vec::from_iter(dump.encode_utf16().flat_map(u16::to_le_bytes)),
+    )
+    .unwrap();
     site.json("sql tenant b --import other --replace");
     assert_eq!(site.value("b", "SELECT count(*) AS v FROM words('three')"), 1);
 }
@@ -94,7 +100,7 @@ fn file_that_is_damaged_or_does_not_fit_changes_nothing() {
         (&database[..5000], "it is damaged"),
         (DUMP.split("COMMIT").next().unwrap().as_bytes(), "it is cut off"),
         (b"", "it has no tables"),
-        (b"\xff\xfeC\0R\0", "save it as UTF-8"),
+        (b"C\0R\0", "save the file as UTF-8"),
         (
             b"CREATE TABLE t (v);\n\nINSERT INTO t VALUES (;\n",
             "from line 3 on",

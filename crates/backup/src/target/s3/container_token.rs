@@ -44,7 +44,8 @@ fn header(token: &str) -> Option<HeaderValue> {
 
 async fn read(path: &str) -> io::Result<HeaderValue> {
     let bytes = tokio::fs::read(path).await?;
-    let token = text::setting(text::decode(&bytes).map_err(io::Error::other)?);
+    let text = text::decode(&bytes)?;
+    let token = text::setting(&text);
     header(token).ok_or_else(|| io::Error::other("it must have one line, with the token"))
 }
 

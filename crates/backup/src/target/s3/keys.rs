@@ -105,10 +105,8 @@ fn parse(read: io::Result<Vec<u8>>) -> io::Result<Variables> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         other => other?,
     };
-    let lines = text::decode(&bytes)
-        .map_err(io::Error::other)?
-        .split(['\n', '\r']);
-    Ok(lines
+    Ok(text::decode(&bytes)?
+        .split(['\n', '\r'])
         .filter_map(assignment)
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect())

@@ -67,7 +67,7 @@ impl Settings {
         settings.check_keys()?;
         settings.is_single_writer = settings.is_on(SINGLE_WRITER)?;
         settings.endpoint = settings.read_endpoint()?;
-        settings.authorities = settings.read_authorities().unwrap_or_default();
+        settings.authorities = settings.read_authorities()?;
         if let Some((name, region)) = settings.first_of(&REGIONS)
             && !region
                 .chars()
@@ -147,12 +147,16 @@ impl Settings {
     }
 
     /// The TLS library reads the variable of this process by itself. Like that library, this ignores a file that cannot be read.
-    fn read_authorities(&self) -> Option<Vec<Certificate>> {
+    fn read_authorities(&self) -> Result<Vec<Certificate>, String> {
         let file = self
             .variables
             .get(CA_FILE)
-            .filter(|file| std::env::var(CA_FILE).as_ref() != Ok(file))?;
-        Certificate::from_pem_bundle(&std::fs::read(file).ok()?).ok()
+            .filter(|file| std::env::var(CA_FILE).as_ref() != Ok(file));
+        let Some((file, Ok(bytes))) = file.map(|file| (file, std::fs::read(file))) else {
+            return Ok(Vec::new());
+        };
+        let text = text::decode(&bytes).map_err(|error| format!("{CA_FILE} {file}: {error}"))?;
+        Ok(Certificate::from_pem_bundle(text.as_bytes()).unwrap_or_default())
     }
 
     fn read_endpoint(&self) -> Result<Option<Url>, String> {

@@ -3,7 +3,6 @@
 //! Older clients look an actor up here before every action, so a look-up by key is one call to its owner and no
 //! listing. Unknown parameters and members are ignored, because client generations differ in them.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +31,7 @@ use crate::http::response::{JSON, json_of, respond};
 use crate::resolve;
 use crate::routes::node::actor_names;
 use crate::routes::paging::keep_page;
+use crate::routes::parameters::decoded;
 use crate::state::Gateway;
 use crate::table::RouteRequest;
 
@@ -63,8 +63,7 @@ impl Query {
             namespace: DEFAULT_NAMESPACE.to_owned(),
             ..Self::default()
         };
-        for part in query.split('&') {
-            let (name, value) = part.split_once('=').unwrap_or((part, ""));
+        for (name, value) in percent::pairs(query) {
             let place = match name {
                 "namespace" => {
                     all.namespace = decoded(name, value)?;
@@ -101,12 +100,6 @@ impl Query {
             ))),
         }
     }
-}
-
-fn decoded(name: &str, value: &str) -> Result<String, HttpError> {
-    percent::form(value)
-        .map(Cow::into_owned)
-        .map_err(|e| HttpError::bad_request(format!("{e} in the parameter {name}")))
 }
 
 fn admit(gateway: &Gateway, request: &RouteRequest, scope: Scope, namespace: &str) -> Result<(), HttpError> {

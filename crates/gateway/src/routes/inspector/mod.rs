@@ -34,6 +34,7 @@ use crate::call::{self, bearer, broken_output};
 use crate::codec::cbor::rewrite::inbound;
 use crate::codec::cbor::{self, ARRAY, UNDEFINED, Writer, from_json};
 use crate::codec::otlp;
+use crate::codec::percent;
 use crate::hosted;
 use crate::http::address::{self, Address, Who, shown};
 use crate::http::body::ACTION_MAX;
@@ -405,8 +406,7 @@ impl Inspected<'_> {
 
 /// Reads these numbers from a query. A number that the query does not have keeps its value.
 fn whole_numbers(query: &str, numbers: &mut [(&str, &mut u64)]) -> Result<(), HttpError> {
-    for part in query.split('&') {
-        let (name, value) = part.split_once('=').unwrap_or((part, ""));
+    for (name, value) in percent::pairs(query) {
         if let Some((_, number)) = numbers.iter_mut().find(|(known, _)| *known == name) {
             **number = value.parse().map_err(|_| {
                 HttpError::bad_request(format!("{name} is {}, it must be a whole number", shown(value)))

@@ -6,6 +6,7 @@
 use clinch_gateway::NewToken;
 use clinch_membership::{AccessCommand, AccessKind, AccessToken, ClusterState, Command};
 use clinch_types::{ActorError, WallMs, code};
+use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 
 use crate::api::auth::{PREFIX, hash_of};
@@ -14,14 +15,6 @@ use crate::api::{NodeBackend, invalid};
 
 /// Random bytes in the id of a token.
 const ID_BYTES: usize = 8;
-
-fn hex(bytes: &[u8]) -> String {
-    bytes
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect::<Vec<_>>()
-        .concat()
-}
 
 fn shown(id: &str, token: &AccessToken, now: WallMs) -> TokenView {
     TokenView {
@@ -57,8 +50,8 @@ impl NodeBackend {
                 "a token of kind `metrics` reads the metrics of all namespaces: leave out the namespace";
             return Err(invalid(text.to_owned()));
         }
-        let id = hex(&self.rng.seed()[..ID_BYTES]);
-        let text = format!("{PREFIX}{id}_{}", hex(&self.rng.seed()));
+        let id = HEXLOWER.encode(&self.rng.seed()[..ID_BYTES]);
+        let text = format!("{PREFIX}{id}_{}", HEXLOWER.encode(&self.rng.seed()));
         let token = AccessToken {
             kind: new.kind,
             namespace: new.namespace,

@@ -16,6 +16,7 @@ use clinch_transport::Class;
 use clinch_types::{
     ActorError, Homes, NodeId, RegionId, RouteMap, ShardId, Slot, code, codec, group, hash_128,
 };
+use data_encoding::HEXLOWER;
 use tokio::time::Instant;
 
 use super::{invalid, region_in};
@@ -226,7 +227,7 @@ impl Place {
 impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}-{:x}-", self.walk, self.shard.0, self.layout)?;
-        self.after.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        HEXLOWER.encode_write(&self.after, f)
     }
 }
 
@@ -238,18 +239,14 @@ impl FromStr for Place {
             let mut parts = text.split('-');
             let (walk, shard) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
             let layout = u128::from_str_radix(parts.next()?, 16).ok()?;
-            let (bytes, odd) = parts.next()?.as_bytes().as_chunks::<2>();
-            let after = bytes.iter().map(|byte| {
-                let byte = std::str::from_utf8(byte).ok()?;
-                u8::from_str_radix(byte, 16).ok()
-            });
+            let after = HEXLOWER.decode(parts.next()?.as_bytes()).ok()?;
             Some(Self {
                 walk,
                 shard: ShardId(shard),
-                after: after.collect::<Option<_>>()?,
+                after,
                 layout,
             })
-            .filter(|_| odd.is_empty() && parts.next().is_none())
+            .filter(|_| parts.next().is_none())
         };
         place().ok_or_else(|| invalid(format!("{text:?} is not a cursor of this request")))
     }

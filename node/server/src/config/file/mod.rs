@@ -161,7 +161,7 @@ pub fn read(path: &Path) -> anyhow::Result<Settings> {
     let folder = std::path::absolute(path)?
         .parent()
         .map_or_else(|| PathBuf::from("/"), Path::to_path_buf);
-    assemble(text::decode(&bytes)?, &folder, &variables::of_this_process()?)
+    assemble(&text::decode(&bytes)?, &folder, &variables::of_this_process()?)
 }
 
 /// Builds the settings from the text of a file in `folder` and from variables.
