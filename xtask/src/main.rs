@@ -28,8 +28,8 @@ Usage: cargo xtask <command>
   check [--only STEP]... [--skip STEP]...   run the checks that need only Rust, and print the time of each step
   gate [--only SUITE]... [--skip SUITE]...  run all that a change must pass, and print the totals; also needs Node.js, Python,
        [--spent SECONDS]                    Chromium, and what .ci/tools installs. --spent shortens the budget of time
-  fix                                       format the code, apply clippy's automatic fixes, and write the preload
-  preload                                   join the modules of crates/runner/preload/src into durable.mjs
+  fix                                       format the code, and apply clippy's automatic fixes
+  preload [--check]                         bundle crates/runner/preload/src into durable.mjs, or fail if that is stale; needs npm
   tidy                                      check only the repository rules: crate dependencies, file lengths, methods, words
   fuzz [PART] [--seconds N] [--keep]        fuzz each decoder whose name contains PART for N seconds (default 10); failing
                                             inputs are added to crates/fuzz/corpus, with --keep also inputs with new branches
@@ -85,7 +85,8 @@ fn try_main() -> Result<ExitCode> {
         ("check", _) => check::run(&root, &check::Selection::parse(rest)?)?,
         ("gate", _) => return gate::run(&root, &gate::Options::parse(rest)?),
         ("fix", []) => fix(&root)?,
-        ("preload", []) => preload::write(&root).map(|()| true)?,
+        ("preload", []) => preload::update(&root, false).map(|()| true)?,
+        ("preload", [flag]) if flag == "--check" => preload::update(&root, true).map(|()| true)?,
         ("tidy", []) => tidy::run(&root)?,
         ("fuzz", _) => fuzz::run(&root, &fuzz::Options::parse(rest)?)?,
         ("docs", []) => {
@@ -105,7 +106,6 @@ fn try_main() -> Result<ExitCode> {
 
 /// Fixes what can be fixed automatically.
 fn fix(root: &Path) -> Result<bool> {
-    preload::write(root)?;
     let fixed = check::clippy(root, &["--fix", "--allow-dirty", "--allow-staged"])?;
     // Formatting comes last, since clippy's changes are not formatted.
     Ok(run::cargo(root, &["fmt", "--all"], &[])? && fixed)

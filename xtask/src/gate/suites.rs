@@ -63,7 +63,7 @@ pub(super) const BUILD: &str = "build";
 pub(super) static SUITES: [Suite; 20] = [
     Suite {
         name: "rules",
-        about: "format, rules of the repository, licences",
+        about: "format, rules of the repository, licences, the bundle of the preload",
         lane: Lane::First,
         uses_build: false,
         run: rules,
@@ -205,6 +205,7 @@ pub(super) static SUITES: [Suite; 20] = [
 ];
 
 fn rules(job: &Job<'_>) -> Result<Tally> {
+    whole(job, CHECKS_MAX, &mut xtask(job, "preload --check")).context("the bundle of the preload")?;
     let mut check = xtask(job, "check --only fmt --only tidy --only deny");
     counted(job, CHECKS_MAX, &mut check, tally::check_steps)
 }

@@ -17,7 +17,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
-use crate::{preload, run};
+use crate::run;
 
 const CHANGELOG: &str = "CHANGELOG.md";
 
@@ -67,11 +67,6 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
     let ignored = std::fs::read_to_string(root.join(image::IGNORE_FILE)).context(image::IGNORE_FILE)?;
     findings.extend(image::check(&ignored, &files));
     findings.extend(check_changelog(&changelog));
-    findings.extend(preload::check(root).err().map(|error| Finding {
-        path: preload::SHIPPED.to_owned(),
-        line: 0,
-        message: format!("{error:#}"),
-    }));
     findings.sort();
     for note in &notes {
         println!("note: {note}");

@@ -5,6 +5,6 @@ import globals from "globals";
 export default [
 	js.configs.recommended,
 	{ languageOptions: { globals: globals.nodeBuiltin } },
-	// Its modules have a comment in each empty block.
-	{ files: ["**/durable.mjs"], rules: { "no-empty": "off" } },
+	// It is generated.
+	{ ignores: ["**/durable.mjs"] },
 ];

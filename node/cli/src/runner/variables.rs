@@ -10,7 +10,10 @@ use std::process::Command;
 use base64::Engine as _;
 
 // Linux allows 128 KiB for one variable. The rest is for the user's own options.
-const _: () = assert!(clinch_runner::PRELOAD.len() / 3 * 4 < 120 << 10);
+const _: () = assert!(
+    clinch_runner::PRELOAD.len() / 3 * 4 < 120 << 10,
+    "the preload is too large for NODE_OPTIONS: remove code"
+);
 
 /// The variables besides the endpoints that choose a cluster, or a part of it.
 const OF_OTHER_CLUSTER: [&str; 7] = [
