@@ -8,8 +8,8 @@ use clinch_membership::{ClusterState, Command, NodeRecord};
 use clinch_storage::wire;
 use clinch_types::{
     ActorId, ActorInfo, ActorLook, CallOp, CallReply, CallRequest, ConnId, ConnItem, ConnReply, Dedup, Epoch,
-    Key, ListReply, ListRequest, Polled, RequestId, RouteMap, SessionId, ShardId, Target as Whom, TurnsReply,
-    ViewReply, WallMs, codec,
+    Key, ListRequest, Polled, RequestId, RouteMap, SessionId, ShardId, Target as Whom, TurnsReply, ViewReply,
+    WallMs, codec,
 };
 
 use crate::Target;
@@ -173,11 +173,11 @@ where
 }
 
 fn listing(bytes: &[u8]) -> String {
-    let (asked, answered) = (message::<ListRequest>(bytes), message::<ListReply>(bytes));
+    let asked = message::<ListRequest>(bytes);
     let (viewed, looked) = (message::<ViewReply>(bytes), message::<ActorLook>(bytes));
     let turns = message::<TurnsReply>(bytes);
     format!(
-        "{asked}; {answered}; {}; {viewed}; {looked}; {turns}",
+        "{asked}; {}; {viewed}; {looked}; {turns}",
         message::<ActorInfo>(bytes)
     )
 }

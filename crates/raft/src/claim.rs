@@ -31,6 +31,6 @@ pub enum Belonging {
 pub struct Claimant {
     /// The node.
     pub node: NodeId,
-    /// `None` if the node has only sent entries, as one of an earlier release does.
+    /// `None` if the node has only sent entries.
     pub claim: Option<Claim>,
 }

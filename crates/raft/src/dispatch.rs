@@ -11,9 +11,7 @@ use bytes::Bytes;
 use clinch_storage::messages::{self, Appended, Candidacy, Message};
 use clinch_storage::raft::{EntryPayload, LogId, Snapshot, SnapshotMeta, Vote, log_id, term_of};
 use clinch_storage::{GroupId, SnapshotData, SnapshotSink, Space, Storage, TypeConfig, Verification};
-use clinch_transport::{
-    Class, InStream, Inbound, InboundStream, PeerId, Refusal, RefusalCode, Transport, TransportError,
-};
+use clinch_transport::{Class, InStream, Inbound, InboundStream, PeerId, Refusal, RefusalCode, Transport};
 use clinch_types::{ClusterId, NodeId, codec, fp, planted};
 use openraft::async_runtime::{Instant as _, WatchReceiver as _};
 use openraft::raft::AppendError;
@@ -358,7 +356,7 @@ impl RaftDispatcher {
                 kinds::TRANSFER => answer(&body, |rpc| transfer(raft, gate, rpc)).await,
                 kinds::WRITE => any_leader::answer(&replica, body).await,
                 kinds::PULL => rebuild::answer(&dispatcher, &replica, group, node, &body).await,
-                kinds::MEMBER => retire::answer(&replica, node, &body).await,
+                kinds::MEMBER => retire::answer(&replica, node).await,
                 _ => Err(IN_DOUBT.to_owned()),
             };
             // A later process of the sender may have got a report meanwhile, which lacks this vote or these entries.
@@ -443,16 +441,9 @@ impl RaftDispatcher {
             NodeId(leader.leader_id.voted_for),
             frame(group, self.cluster(), &[]),
         );
-        let ids: Vec<(u64, u64)> = match transport
-            .call(node, Class::Control, kinds::TERMS, body, rebuild::ANSWER_MAX)
-            .await
-        {
-            Err(TransportError::Refused {
-                code: RefusalCode::UnknownKind,
-                ..
-            }) => Vec::new(),
-            answer => codec::decode(&answer.map_err(|e| e.to_string())?).map_err(|e| e.to_string())?,
-        };
+        let asked = transport.call(node, Class::Control, kinds::TERMS, body, rebuild::ANSWER_MAX);
+        let answer = asked.await.map_err(|e| e.to_string())?;
+        let ids: Vec<(u64, u64)> = codec::decode(&answer).map_err(|e| e.to_string())?;
         Ok(ids.into_iter().map(|(term, index)| log_id(term, index)).collect())
     }
 

@@ -12,7 +12,7 @@ use anyhow::{Context as _, bail};
 use clinch_storage::messages::Message;
 use clinch_storage::raft::{LogId, SnapshotMeta};
 use clinch_storage::{GroupId, SnapshotData};
-use clinch_transport::{Class, OutStream, PeerId, RefusalCode, TransportError};
+use clinch_transport::{Class, OutStream, PeerId};
 use clinch_types::{NodeId, codec, fp};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::storage::RaftStateMachine as _;
@@ -142,15 +142,7 @@ async fn pull(
         Ok((from, _)) => from,
         Err(error) => {
             pulls.take(token);
-            return Err(match error {
-                TransportError::Refused {
-                    code: RefusalCode::UnknownKind,
-                    ..
-                } => {
-                    anyhow::anyhow!("the node runs an earlier release, which cannot send it: update the node")
-                }
-                other => other.into(),
-            });
+            return Err(error.into());
         }
     };
     let result = match tokio::time::timeout(ANSWER_MAX, &mut arrived).await {

@@ -42,6 +42,13 @@ function inTimer(c, effect) {
 
 const items = { onMigrate: (sql) => sql.execute("CREATE TABLE IF NOT EXISTS items (n)"), warnOnManualTransactions: false };
 
+const guarded = actor({
+  state: { count: 0 },
+  queues: { jobs: queue() },
+  onRequest: () => new Response("raw"),
+  actions: { read: (c) => c.state.count, add: (c) => ++c.state.count },
+});
+
 const ruled = actor({
   state: { count: 0 },
   db: db(items),
@@ -214,4 +221,4 @@ const selling = actor({
   actions: { read: (c) => c.state.notes },
 });
 
-export const ruleActors = { ruled, signing: signing(db), signingDrizzle: signing(drizzle), planning, selling };
+export const ruleActors = { guarded, ruled, signing: signing(db), signingDrizzle: signing(drizzle), planning, selling };

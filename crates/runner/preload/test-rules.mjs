@@ -6,7 +6,7 @@ import http from "node:http";
 import net from "node:net";
 import { text } from "node:stream/consumers";
 import { setTimeout as delay } from "node:timers/promises";
-import { EARLY_MS, ignore, letProceed, open, openWithCallee, portOf, reaches } from "./test-clients.mjs";
+import { EARLY_MS, ignore, letProceed, open, portOf, reaches } from "./test-clients.mjs";
 import { PRELOAD, RUNTIME, VERSION, client, connectRunner, kill, line, relay } from "./test-harness.mjs";
 
 /** An actor that has made its first commits, and the far end of a connection that it has opened. */
@@ -43,12 +43,18 @@ export const rules = {
     const call = VERSION === "2.3.11" ? [2, 2] : [1, 1];
     assert.deepEqual(costs, { fetch: [0, 1], socket: [0, 1], reading: [0, 1], save: [0, 1], call, writing: [1, 2] });
   },
-  async "on a node that runs calls again, each begins with a commit"(key) {
-    const { handle, id } = await openWithCallee(key);
-    await handle.change();
+  async "a node that could run calls again gets no action and no message through"(key) {
+    const { handle, id } = await open("guarded", key);
     relay.withOlderNode.add(id);
-    assert.equal(await commitsOf(id, () => handle.read()), 1);
-    assert.equal(await handle.readBack("managed"), 2);
+    const [refusal, warned] = [{ code: "node_too_old", message: /Clinch 0\.1\.3 or later/ }, line((said) => said.includes("refuses calls"))];
+    await assert.rejects(handle.add(), refusal);
+    await assert.rejects(handle.send("jobs", 1), refusal);
+    await warned;
+    for (const path of ["action/other", "queue/jobs"]) assert.equal(await (await handle.fetch(path, { method: "POST" })).text(), "raw");
+    relay.withOlderNode.delete(id);
+    assert.equal(await (await handle.fetch("action/add", { method: "POST" })).text(), "raw");
+    await handle.send("jobs", 1);
+    assert.equal(await handle.add(), 1);
   },
   async "a slow commit delays only the first write to a socket"(key) {
     const { handle, id, port, socket } = await openWithSocket(key);

@@ -41,7 +41,7 @@ pub struct TransportConfig {
     /// Maximum exchanges that one peer may have open to this process: raw HTTP requests in progress, including
     /// server-sent events. The peer enforces the limit by its own setting, so use the same value on all nodes. Each
     /// exchange may use [`Self::stream_window`] bytes per direction. Default: 1,048,576, so that the limits of the
-    /// gateways decide. Releases up to 0.1.1 allow 1024.
+    /// gateways decide.
     pub exchanges_max: u32,
     /// Maximum accepted connections of clients, and the same of nodes. Default: 4096.
     pub connections_max: usize,

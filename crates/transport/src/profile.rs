@@ -2,7 +2,7 @@
 //!
 //! The silence follows the measured round trip. The windows must be chosen before there is a measurement, so they follow
 //! the region of the peer. The dialler knows it, and tells the acceptor by the length of the first connection id. QUIC
-//! lets the dialler choose that length, and an acceptor of an earlier release ignores it.
+//! lets the dialler choose that length.
 //! Not here: which nodes are far (the node knows the cluster state).
 
 use std::time::Duration;

@@ -1,8 +1,7 @@
 //! How many exchanges a connection may have open.
 //!
 //! QUIC needs memory for each stream that a peer may open, used or not. So a connection begins with room for [`FIRST_EXCHANGES`], and
-//! its acceptor raises the limit as they are used. It announces that with a second, empty stream after its welcome. Releases up to
-//! 0.1.1 neither send nor read that stream.
+//! its acceptor raises the limit as they are used. It announces that with a second, empty stream after its welcome.
 //!
 //! Invariant: raw HTTP requests never take the streams of feeds, backups, copies and runners.
 
@@ -18,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::Class;
 use crate::config::TransportConfig;
 
-/// The exchanges that all releases allow.
+/// The exchanges that each node allows from the start.
 const FIRST_EXCHANGES: u32 = 1024;
 /// Clients send no kind from this one on.
 const FIRST_KIND_OF_NODES: u8 = 32;

@@ -532,7 +532,7 @@ impl clinch_transport::Handler for Holds {
     }
 }
 
-/// An acceptor with a limit of 1024 behaves as releases up to 0.1.1 do.
+/// An acceptor with a limit of 1024 never announces a higher one.
 #[tokio::test]
 async fn exchanges_grow_to_their_limit_if_the_peer_allows_it_and_leave_room_for_the_nodes() {
     use clinch_types::kind;

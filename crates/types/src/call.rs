@@ -199,8 +199,7 @@ pub enum CallOp {
         /// Maximum number of turns, 1 to [`limits::TURNS_MAX`]. The newest are returned.
         limit: u32,
     },
-    /// Moves the actor to another region. The output is empty. Only releases that know regions can read this operation and the next
-    /// one.
+    /// Moves the actor to another region. The output is empty.
     Move {
         /// The region.
         region: RegionId,
@@ -222,8 +221,7 @@ pub enum CallOp {
         /// The epoch of the last answer; 0 if there is none.
         epoch: Epoch,
     },
-    /// Reads what is stored of the actor, without waking or creating it. The output is CBOR. The releases before layout 6 cannot read
-    /// this operation and the next one.
+    /// Reads what is stored of the actor, without waking or creating it. The output is CBOR.
     Stored {
         /// What to read, as CBOR.
         request: Vec<u8>,
@@ -233,10 +231,9 @@ pub enum CallOp {
         /// What to do, as CBOR.
         request: Vec<u8>,
     },
-    /// An operation with an idempotency key. Releases before 0.1.1 cannot read it.
+    /// An operation with an idempotency key.
     Keyed(Box<Keyed>),
-    /// Lists, retries or drops the sends of a shard that have not arrived. The target only leads to the shard. The releases before layout
-    /// 7 cannot read this operation and the next one.
+    /// Lists, retries or drops the sends of a shard that have not arrived. The target only leads to the shard.
     Sends {
         /// A [`SendsQuery`](crate::sends::SendsQuery) as CBOR. The output is a [`SendsPage`](crate::sends::SendsPage).
         request: Vec<u8>,
@@ -246,8 +243,7 @@ pub enum CallOp {
         /// Whether the pause begins.
         on: bool,
     },
-    /// Lets the actor with this id fall asleep when it has no work left. The output is that of [`CallOp::Look`]. The releases before
-    /// layout 7 cannot read this operation and the next two.
+    /// Lets the actor with this id fall asleep when it has no work left. The output is that of [`CallOp::Look`].
     Sleep,
     /// Puts the actor to sleep after the calls that wait, and wakes it again. The output is that of [`CallOp::Resolve`].
     Restart,
@@ -256,20 +252,20 @@ pub enum CallOp {
         /// Its key.
         key: Vec<u8>,
     },
-    /// Reads a page of a search, without waking an actor. The target only leads to the shard. Releases before 0.1.1 cannot read it.
+    /// Reads a page of a search, without waking an actor. The target only leads to the shard.
     Find {
         /// The namespace of the actors.
         namespace: String,
         /// A [`Request`](crate::find::Request) as CBOR.
         request: Vec<u8>,
     },
-    /// A step of the export or the import of the actor with this key. The releases before layout 7 cannot read it.
+    /// A step of the export or the import of the actor with this key.
     Image {
         /// The step, in the format of the owners. So is the output.
         request: Vec<u8>,
     },
     /// Begins or changes a [relay](crate::relay) of the actor with this id. The output is a [`Changed`](crate::relay::Changed) encoded
-    /// with [`codec`](crate::codec). Releases before 0.1.2 cannot read it.
+    /// with [`codec`](crate::codec).
     Relay(Box<crate::relay::Change>),
     // New operations go here: the next one has no number on the wire.
     /// Several sends of one queue, under the request id of the first. The output is the [number](crate::wire::arrived_in) of those that
@@ -278,8 +274,7 @@ pub enum CallOp {
 }
 
 impl CallOp {
-    /// Whether the operation only reads information about an actor. Owners of an earlier release do not know these
-    /// operations: they are sent as [`kind::LOOK`](crate::kind::LOOK), which such owners refuse.
+    /// Whether the operation only reads information about an actor. Such operations are sent as [`kind::LOOK`](crate::kind::LOOK).
     pub fn is_look(&self) -> bool {
         matches!(
             self,

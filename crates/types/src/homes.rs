@@ -33,8 +33,8 @@ pub struct Homes {
     pub copies: CopiesSlot,
 }
 
-/// What a node knows about copies of namespaces in other regions. It is no part of the encoding of [`Homes`]: earlier clients do not
-/// know it.
+/// What a node knows about copies of namespaces in other regions. It is no part of the encoding of [`Homes`], and has a request of
+/// its own.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CopiesSlot {
     /// The copied namespaces, each with the region of its copy. If the actors of a namespace may live in both regions of a cluster, each

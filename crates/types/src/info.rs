@@ -91,18 +91,6 @@ pub struct ActorView {
     pub status: ActorStatus,
 }
 
-impl From<ActorInfo> for ActorView {
-    /// An owner of an earlier release only reports whether the actor is awake.
-    fn from(info: ActorInfo) -> Self {
-        let status = if info.awake {
-            ActorStatus::Running
-        } else {
-            ActorStatus::Sleeping
-        };
-        Self { info, status }
-    }
-}
-
 /// A usage pattern of an actor or an actor type that will cause problems under higher load.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct ActorWarning {
@@ -141,40 +129,12 @@ pub struct ListRequest {
 
 /// One page of actors of one shard.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
-pub struct ListReply {
-    /// The actors, ordered by id.
-    pub actors: Vec<ActorInfo>,
-    /// The `after` of the next page; `None` at the end. An empty page may have a next one, since a page also ends after
-    /// a maximum number of examined actors.
-    pub next: Option<ActorId>,
-}
-
-/// As [`ListReply`], with the status of each actor.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub struct ViewReply {
     /// The actors, ordered by id.
     pub actors: Vec<ActorView>,
-    /// As [`ListReply::next`].
+    /// The `after` of the next page; `None` at the end. An empty page may have a next one, since a page also ends after
+    /// a maximum number of examined actors.
     pub next: Option<ActorId>,
     /// Warnings about how the actor type is used, if the request named one.
     pub warnings: Vec<ActorWarning>,
-}
-
-impl From<ListReply> for ViewReply {
-    fn from(reply: ListReply) -> Self {
-        Self {
-            actors: reply.actors.into_iter().map(ActorView::from).collect(),
-            next: reply.next,
-            warnings: Vec::new(),
-        }
-    }
-}
-
-impl From<ViewReply> for ListReply {
-    fn from(reply: ViewReply) -> Self {
-        Self {
-            actors: reply.actors.into_iter().map(|view| view.info).collect(),
-            next: reply.next,
-        }
-    }
 }

@@ -1,6 +1,6 @@
 //! Calls with an idempotency key, as they go to the owner.
 //!
-//! Invariant: without its [`Keyed`] wrapper, such a call is what releases before 0.1.1 send for it.
+//! Invariant: without its [`Keyed`] wrapper, such a call has the request id under which old data have its answer.
 //! Not here: the recorded answers (`clinch-shard`), the header (`clinch-gateway`).
 
 use bincode::{Decode, Encode};

@@ -49,9 +49,7 @@ pub use ids::{
     ActorId, ActorIdError, ClusterId, Epoch, Incarnation, NodeId, RegionId, RequestId, SessionId, ShardId,
     Slot, Version,
 };
-pub use info::{
-    ActorInfo, ActorLook, ActorStatus, ActorView, ActorWarning, Crash, ListReply, ListRequest, ViewReply,
-};
+pub use info::{ActorInfo, ActorLook, ActorStatus, ActorView, ActorWarning, Crash, ListRequest, ViewReply};
 pub use key::{Key, KeyError, hash_128, slot_of};
 pub use request::{BatchedSend, CallRequest, Dedup, SendBatch};
 pub use response::{CallResponse, Outcome};

@@ -1,9 +1,8 @@
 //! The encodings of messages about actors between nodes of different releases. They must not change.
 
 use clinch_types::{
-    ActorId, ActorInfo, ActorLook, ActorStatus, ActorView, ActorWarning, CallOp, Crash, Epoch, Key,
-    ListReply, RegionId, RequestId, SessionId, Slot, TurnCause, TurnOutcome, TurnTrace, TurnsReply,
-    ViewReply, WallMs, codec,
+    ActorId, ActorInfo, ActorLook, ActorStatus, ActorView, ActorWarning, CallOp, Crash, Epoch, Key, RegionId,
+    RequestId, SessionId, Slot, TurnCause, TurnOutcome, TurnTrace, TurnsReply, ViewReply, WallMs, codec,
 };
 
 fn info() -> ActorInfo {
@@ -46,14 +45,6 @@ fn wire_bytes_equal_those_of_earlier_releases() {
     expected.extend(INFO);
     expected.push(1);
     assert_eq!(written(&info()), expected);
-    let list = ListReply {
-        actors: vec![info()],
-        next: None,
-    };
-    let mut expected = vec![1, 1];
-    expected.extend(INFO);
-    expected.extend([1, 0]);
-    assert_eq!(written(&list), expected);
     assert_eq!(written(&CallOp::Resolve), [1, 1]);
     assert_eq!(written(&CallOp::Inspect), [1, 11]);
     assert_eq!(written(&CallOp::ClearQueues), [1, 13]);

@@ -235,52 +235,6 @@ fn repair(runtime: &tokio::runtime::Runtime, dir: &std::path::Path, gone: clinch
 }
 
 #[test]
-fn check_says_what_it_cannot_check_in_an_earlier_release() {
-    use axum::routing::{any, get};
-    let refusal = json!({ "group": "api", "code": "method_not_allowed", "message": "only DELETE" });
-    let answer = |body: Value| get(move || async move { body.to_string() });
-    let earlier = axum::Router::new()
-        .route(
-            "/actors/stored",
-            any(move || async move { (http::StatusCode::METHOD_NOT_ALLOWED, refusal.to_string()) }),
-        )
-        .route(
-            "/namespaces",
-            answer(json!({ "namespaces": [{ "name": "default" }] })),
-        )
-        .route(
-            "/actors/names",
-            answer(json!({ "names": { "counter": {}, "gone": {} } })),
-        )
-        .route(
-            "/actors",
-            answer(json!({ "actors": [{ "actor_id": "1", "key": "g" }], "pagination": {} })),
-        );
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let listener = runtime
-        .block_on(tokio::net::TcpListener::bind("127.0.0.1:0"))
-        .unwrap();
-    let gateway = listener.local_addr().unwrap().to_string();
-    let output = runtime.block_on(async {
-        let mut command = tokio::process::Command::from(clinch(&["actors", "check", "--gateway", &gateway]));
-        tokio::select! {
-            output = command.output() => output.unwrap(),
-            served = axum::serve(listener, earlier).into_future() => panic!("{served:?}"),
-        }
-    });
-    let shown = text(&output.stdout);
-    assert_eq!(output.status.code(), Some(1), "{shown}");
-    assert!(
-        shown.starts_with("gone, 1 actor: this program has no such type"),
-        "{shown}"
-    );
-    assert!(
-        shown.contains("not checked: states and schedules: the gateway runs an earlier release"),
-        "{shown}"
-    );
-}
-
-#[test]
 fn state_of_megabytes_is_replaced_from_a_file_with_a_byte_order_mark_and_shown() {
     let (dir, port) = (tempfile::tempdir().unwrap(), crate::cli_support::free_base(1));
     let gateway = format!("http://127.0.0.1:{port}");

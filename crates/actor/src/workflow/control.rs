@@ -47,7 +47,7 @@ pub(super) enum Command {
     Cancel,
     /// After a failure, begins a new run.
     Retry,
-    /// As `Retry`, but a failed run continues. Release 0.1.2 refuses it, and `Plan`.
+    /// As `Retry`, but a failed run continues.
     Resume,
     /// Says what these two would do with a failed run.
     Plan,

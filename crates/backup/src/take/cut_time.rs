@@ -60,7 +60,6 @@ impl CutTimes<'_> {
 
     /// Whether the cluster has no majority of clocks, and the target has this time, too.
     async fn is_confirmed(&self, at: WallMs, found: Instant) -> bool {
-        // An earlier release does not know the request.
         let has_majority = ask::<bool>(self.gateway, &Request::HasThreeClocks, &[]).await;
         matches!(has_majority, Ok((false, _)))
             && self

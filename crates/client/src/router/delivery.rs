@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_actor::OutgoingCall;
-use clinch_types::keyed::Idempotency;
 use clinch_types::{
     CallError, CallOp, CallReply, CallRequest, CallResponse, NodeId, PlainCall, ShardId, Slot, kind, planted,
     wire,
@@ -17,7 +16,7 @@ use clinch_types::{
 use tokio::time::Instant;
 
 use super::call::Patience;
-use super::failure::{Attempt, NOT_SUPPORTED};
+use super::failure::Attempt;
 use super::ordering::Place;
 use super::regions::homes::Search;
 use super::request::{To, encode, encode_for, kind_for};
@@ -105,26 +104,8 @@ impl Router {
         body: Bytes,
         left: Duration,
     ) -> Attempt {
-        let kind = kind_for(shard, request);
-        let (body, is_http) = match (self.remote(node, kind, body, left).await, &request.op) {
-            // A node of an earlier release knows a key only by the request id. Its cluster has no other records of keys.
-            (Err(failure), CallOp::Keyed(keyed)) if failure.reason == NOT_SUPPORTED => {
-                let op = keyed.op.clone().into_plain().map_err(|_| failure)?;
-                (
-                    encode_for(
-                        shard,
-                        &CallRequest {
-                            op,
-                            ..request.clone()
-                        },
-                    ),
-                    keyed.key.is_http,
-                )
-            }
-            (packed, op) => return Ok(wire::unpack_response(packed?, op)),
-        };
-        let response = CallResponse::from(self.remote(node, kind, body, left).await?);
-        Ok(response.with_idempotency(is_http.then_some(Idempotency::Ignored)))
+        let packed = self.remote(node, kind_for(shard, request), body, left).await?;
+        Ok(wire::unpack_response(packed, &request.op))
     }
 
     /// The shard and the node of the first attempt, if the call needs no search.

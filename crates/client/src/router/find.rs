@@ -8,7 +8,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clinch_types::find::{Page, Query, Request, invalid};
-use clinch_types::{ActorError, ActorId, CallError, CallOp, RegionId, ShardId, Slot, code, group};
+use clinch_types::{ActorId, CallError, CallOp, RegionId, ShardId, Slot};
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -139,12 +139,6 @@ impl Router {
 fn explained(error: CallError, shard: ShardId) -> CallError {
     match error {
         CallError::Perhaps { reason } => CallError::Unavailable { shard, reason },
-        CallError::Failed(error) if error.is(group::GUARD, code::NOT_SUPPORTED) => {
-            let message = format!(
-                "the owner of shard {shard} runs a release of Clinch that cannot search: upgrade all nodes"
-            );
-            ActorError::new(group::GUARD, code::NOT_SUPPORTED, message).into()
-        }
         other => other,
     }
 }

@@ -28,8 +28,8 @@ use bytes::Bytes;
 pub use clinch_actor::BoxFuture;
 use clinch_transport::{Class, Transport};
 use clinch_types::{
-    CallError, CallReply, CallRequest, CallResponse, ConnId, ListReply, ListRequest, NodeId, Reaction,
-    RegionId, RouteMap, SessionId, ShardId, ViewReply, codec, hash_128, kind,
+    CallError, CallReply, CallRequest, CallResponse, ConnId, ListRequest, NodeId, Reaction, RegionId,
+    RouteMap, SessionId, ShardId, ViewReply, codec, hash_128, kind,
 };
 use parking_lot::RwLock;
 use tokio::time::Instant;
@@ -164,7 +164,7 @@ impl Router {
         self.deliver(&mut call.request, now, (deadline, patience)).await
     }
 
-    /// As [`Router::respond`], for a request that has an id: a node carries it for a client of an earlier release.
+    /// As [`Router::respond`], for a request that has an id: a node carries it for a client that does not know its region yet.
     pub async fn send(&self, mut request: CallRequest, deadline: Instant, is_patient: bool) -> CallResponse {
         self.deliver(&mut request, Instant::now(), (deadline, Patience::of(is_patient)))
             .await
@@ -189,7 +189,7 @@ impl Router {
         (deadline, ticket)
     }
 
-    /// Lists the actors of one shard. An owner of an earlier release only reports whether each actor is awake.
+    /// Lists the actors of one shard.
     ///
     /// # Errors
     /// As [`Router::call`].
@@ -210,17 +210,11 @@ impl Router {
                 if let Some(local) = local {
                     return Ok(local.list(request, deadline).await.into());
                 }
-                let left = || deadline.saturating_duration_since(Instant::now());
-                match self
-                    .remote::<ViewReply>(node, kind::VIEWS, body.clone(), left())
-                    .await
-                {
-                    Err(failure) if failure.reason == NOT_SUPPORTED => {
-                        let listed = self.remote::<ListReply>(node, kind::LIST, body, left());
-                        Ok(listed.await?.map(ViewReply::from).into())
-                    }
-                    viewed => Ok(viewed?.into()),
-                }
+                let left = deadline.saturating_duration_since(Instant::now());
+                Ok(self
+                    .remote::<ViewReply>(node, kind::VIEWS, body, left)
+                    .await?
+                    .into())
             }
         })
         .await

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use clinch_transport::{Class, PeerId, RefusalCode, TransportError};
+use clinch_transport::{Class, PeerId, TransportError};
 use clinch_types::{CallError, Homes, NodeId, RegionId, RouteMap, ShardId, Target, codec, kind};
 use tokio::time::Instant;
 
@@ -177,18 +177,9 @@ impl Router {
     }
 
     async fn ask_for_routes(&self, peer: &Peer<'_>, left: impl Fn() -> Duration) -> Result<(), String> {
-        let (map, mut homes): (_, Homes) = match self.ask(peer, kind::REGIONS, left()).await {
-            Ok(body) => codec::decode(&body).map_err(|e| e.to_string())?,
-            Err(TransportError::Refused {
-                code: RefusalCode::UnknownKind,
-                ..
-            }) => {
-                let body = self.ask(peer, kind::ROUTES, left()).await;
-                let body = body.map_err(|error| error.to_string())?;
-                (codec::decode(&body).map_err(|e| e.to_string())?, Homes::default())
-            }
-            Err(error) => return Err(error.to_string()),
-        };
+        let body = self.ask(peer, kind::REGIONS, left()).await;
+        let body = body.map_err(|error| error.to_string())?;
+        let (map, mut homes): (_, Homes) = codec::decode(&body).map_err(|e| e.to_string())?;
         if homes.are_several()
             && let Ok(body) = self.ask(peer, kind::COPIES, left()).await
         {

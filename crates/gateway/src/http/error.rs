@@ -131,11 +131,6 @@ impl HttpError {
         self.error.is(group::ACTOR, code::NOT_FOUND)
     }
 
-    /// Whether the owner runs an earlier release, which does not know the operation.
-    pub(crate) fn is_not_supported(&self) -> bool {
-        self.error.is(group::GUARD, code::NOT_SUPPORTED)
-    }
-
     fn body(&mut self) -> Vec<u8> {
         if self.status == StatusCode::SERVICE_UNAVAILABLE {
             let metadata = &mut self.error.metadata;

@@ -25,7 +25,7 @@ pub(super) fn banner() -> String {
 }
 
 /// RivetKit 2.3 and 3 take a server on loopback for their engine only if it says so. They send `Accept` and no `User-Agent`. `clinch
-/// doctor` sends neither, and its earlier releases require the name of Clinch.
+/// doctor` sends neither, and gets the name of Clinch.
 pub(super) fn health(request: &RouteRequest) -> Value {
     if request.head.headers.contains_key(ACCEPT) && !request.head.headers.contains_key(USER_AGENT) {
         return json!({"status": "ok", "runtime": "engine", "architecture": "v3", "version": VERSION});

@@ -1,26 +1,25 @@
 //! The connection of a client to its actor, as the gateway keeps it: the calls that open, use and end it.
 //!
 //! The gateway polls the owner of the actor for items: events, messages, and the end of the connection. It does so
-//! for all connections together (`relay`). An owner of a release up to 0.1.1 is polled for each.
+//! for all connections together (`relay`).
 
 use std::future::poll_fn;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use clinch_types::{
-    ActorError, ActorId, CallError, CallOp, CallReply, ClientContext, ConnId, ConnKind, Epoch, Polled,
-    Target, codec, group, planted,
+    ActorError, ActorId, CallError, CallOp, CallReply, ClientContext, ConnId, ConnKind, Target, codec, group,
+    planted,
 };
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::header::HeaderMap;
-use tokio::time::{Instant, Sleep};
+use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
 use super::item::Item;
-use super::relay::{Membership, is_unsupported};
+use super::relay::Membership;
 use super::sub_protocols::SubProtocols;
 use crate::backend::GatewayCall;
 use crate::call;
@@ -32,11 +31,6 @@ use crate::state::Gateway;
 const OPEN_MAX: Duration = Duration::from_secs(20);
 /// How long a poll may take. The owner answers within ten seconds, and may move meanwhile.
 const POLL_MAX: Duration = Duration::from_secs(25);
-/// How long a client may read the items of one poll before the owner is polled again. The owner gives a connection up 5
-/// s after an empty reply, so this is well below that.
-const POLL_AGAIN: Duration = Duration::from_secs(2);
-/// How long a connection is polled alone before the same owner is asked for a relay again.
-const ALONE_MAX: Duration = Duration::from_secs(60);
 /// Pause before a failed poll is retried.
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 /// How long a connection stays open while its owner cannot be found.
@@ -61,28 +55,10 @@ pub(super) struct ActorLink {
     pub(super) conn: ConnId,
     /// The version of the last item received from the owner.
     pub(super) received: u64,
-    source: Source,
-    tracker: TaskTracker,
+    /// `None` when no further item is wanted.
+    relay: Option<Membership>,
     /// Whether its token may call internal actions.
     is_trusted: bool,
-}
-
-/// Where the items of a connection come from.
-enum Source {
-    Relay(Membership),
-    Alone(Box<Alone>),
-    Ended,
-}
-
-/// The polls for one connection.
-struct Alone {
-    poll: Option<BoxFuture<'static, Called>>,
-    /// The version of the last item sent to the client.
-    sent: u64,
-    epoch: Epoch,
-    /// When to poll although the client still reads. Otherwise the owner would take the gateway for lost.
-    again: Pin<Box<Sleep>>,
-    since: Instant,
 }
 
 /// The next items of a connection; `Err` when it has ended or its owner cannot be found.
@@ -137,20 +113,19 @@ impl ActorLink {
             conn,
             received: 0,
             is_trusted,
-            source: Source::Relay(Membership::new(
+            relay: Some(Membership::new(
                 gateway,
                 tracker,
                 reply.meta.actor,
                 (conn, 0, reply.meta.epoch),
             )),
-            tracker: tracker.clone(),
         })
     }
 
-    /// Waits for new items. `idle`: the client has read all earlier ones. Cancel safe.
-    pub(super) fn items(&mut self, idle: bool) -> impl Future<Output = Items> {
+    /// Waits for new items. Cancel safe.
+    pub(super) fn items(&mut self) -> impl Future<Output = Items> {
         poll_fn(move |cx| {
-            let mut items = ready!(self.poll_items(idle, cx))?;
+            let mut items = ready!(self.relay.as_ref().map_or(Poll::Pending, |relay| relay.poll(cx)))?;
             items.retain(|item| item.version > self.received || planted!("told-again"));
             self.received = items.last().map_or(self.received, |item| item.version);
             Poll::Ready(Ok(items))
@@ -159,57 +134,7 @@ impl ActorLink {
 
     /// No further item is wanted.
     pub(super) fn end_items(&mut self) {
-        self.source = Source::Ended;
-    }
-
-    fn poll_items(&mut self, idle: bool, cx: &mut Context<'_>) -> Poll<Items> {
-        let alone = match &mut self.source {
-            Source::Ended => return Poll::Pending,
-            Source::Alone(alone) => alone,
-            Source::Relay(membership) => match ready!(membership.poll(cx)) {
-                Err((error, epoch)) if is_unsupported(&error) => {
-                    self.source = Source::Alone(Box::new(Alone {
-                        poll: None,
-                        sent: self.received,
-                        epoch,
-                        again: Box::pin(tokio::time::sleep(Duration::ZERO)),
-                        since: Instant::now(),
-                    }));
-                    return self.poll_items(idle, cx);
-                }
-                items => return Poll::Ready(items.map_err(|(error, _)| error)),
-            },
-        };
-        // While the client reads, the poll asks again for the same items, and the owner keeps the later ones.
-        if idle {
-            alone.sent = self.received;
-        } else if alone.poll.is_none() {
-            ready!(alone.again.as_mut().poll(cx));
-        }
-        let (conn, seen, epoch) = (self.conn, alone.sent, alone.epoch);
-        let ask = || ask_owner(&self.gateway, self.actor, CallOp::Poll { conn, seen, epoch });
-        let reply = ready!(alone.poll.get_or_insert_with(ask).poll_unpin(cx));
-        alone.poll = None;
-        alone.again.as_mut().reset(Instant::now() + POLL_AGAIN);
-        let polled: Polled = decode(&reply?.output)?;
-        if polled.epoch != epoch || alone.since.elapsed() > ALONE_MAX {
-            let seen = polled
-                .items
-                .last()
-                .map_or(0, |(version, _)| *version)
-                .max(self.received);
-            self.source = Source::Relay(Membership::new(
-                &self.gateway,
-                &self.tracker,
-                self.actor,
-                (conn, seen, polled.epoch),
-            ));
-        }
-        Poll::Ready(Ok(polled
-            .items
-            .into_iter()
-            .map(|(version, item)| Item::new(version, item))
-            .collect()))
+        self.relay = None;
     }
 
     /// Calls an action over the connection. Actions run in the order in which this is called.

@@ -146,7 +146,6 @@ impl Session {
             if end_at.is_some() && is_done {
                 return self.end.take().map(|(ending, _)| ending);
             }
-            let is_idle = self.client.is_idle();
             let has_room = self.subscribing.is_none() && self.actions.len() < ACTIONS_MAX;
             let reads = rate.is_open() && has_room && end_at.is_none();
             let step = tokio::select! {
@@ -154,7 +153,7 @@ impl Session {
                 Some(lapsed) = wakes.of(Source::Interrupts, interrupts.next()) => lapsed.map_or_else(|| self.drain(context), Step::End),
                 () = wait::until(end_at) => return self.end.take().map(|(ending, _)| ending),
                 () = rate.wait() => Step::Continue,
-                items = self.actor.items(is_idle) => self.pass_on(items),
+                items = self.actor.items() => self.pass_on(items),
                 Some((id, result)) = self.actions.next(), if !self.actions.is_empty() => {
                     self.respond(id, result);
                     Step::Continue

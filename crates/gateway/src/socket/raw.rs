@@ -75,13 +75,12 @@ async fn run(
     // The actor has ended the connection before a message of the client. The next poll brings the reason.
     let mut has_ended = false;
     loop {
-        let is_idle = client.is_idle();
         let reads = sending.is_none() && rate.is_open() && !has_ended;
         tokio::select! {
             biased;
             Some(lapsed) = wakes.of(Source::Interrupts, interrupts.next()) => return Some(lapsed.unwrap_or_else(Ending::draining)),
             () = rate.wait() => {}
-            items = actor.items(is_idle) => match items.map(|items| item::pass_on(&items, client, None)) {
+            items = actor.items() => match items.map(|items| item::pass_on(&items, client, None)) {
                 Ok(None) => {}
                 Ok(ending) => return ending,
                 Err(error) if is_transient(&error) => return Some(Ending::unavailable()),

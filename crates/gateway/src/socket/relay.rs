@@ -1,7 +1,7 @@
 //! The gateway's side of [relays](clinch_types::relay): one task for each actor polls for all connections to it.
 //!
 //! Invariant: a member gets whole turns, in order. The task never waits for a member, so a slow client delays no other.
-//! Not here: how much a client may leave unread (`client_socket`), owners that know no relays (`actor_link`).
+//! Not here: how much a client may leave unread (`client_socket`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,12 +9,12 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use clinch_types::relay::{Change, Changed, Member, Relayed};
-use clinch_types::{ActorError, ActorId, CallError, CallOp, ConnId, ConnItem, Epoch, Polled, code, group};
+use clinch_types::{ActorError, ActorId, CallError, CallOp, ConnId, ConnItem, Epoch, Polled, group};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 
-use super::actor_link::{ask_owner, decode};
+use super::actor_link::{Items, ask_owner, decode};
 use super::item::Item;
 use crate::state::Gateway;
 
@@ -51,23 +51,16 @@ struct Seat {
 #[derive(Default)]
 struct Inbox {
     items: Vec<Arc<Item>>,
-    end: Option<Box<End>>,
+    /// Why the member gets no more items.
+    end: Option<Box<CallError>>,
     waker: Option<Waker>,
 }
-
-/// Why a member gets no more items, and the epoch of the last owner that it has heard from.
-pub(super) type End = (CallError, Epoch);
 
 /// Dropping it leaves the relay.
 pub(super) struct Membership {
     relay: Arc<Relay>,
     number: u64,
     inbox: Arc<Mutex<Inbox>>,
-}
-
-/// Whether the owner is of a release without relays.
-pub(super) fn is_unsupported(error: &CallError) -> bool {
-    matches!(error, CallError::Failed(error) if error.code == code::NOT_SUPPORTED)
 }
 
 impl Membership {
@@ -109,7 +102,7 @@ impl Membership {
         }
     }
 
-    pub(super) fn poll(&self, cx: &Context<'_>) -> Poll<Result<Vec<Arc<Item>>, End>> {
+    pub(super) fn poll(&self, cx: &Context<'_>) -> Poll<Items> {
         let mut inbox = self.inbox.lock();
         if !inbox.items.is_empty() {
             return Poll::Ready(Ok(std::mem::take(&mut inbox.items)));
@@ -142,7 +135,7 @@ impl Seat {
     }
 
     fn end(self, error: CallError) {
-        self.update_inbox(|inbox| inbox.end = Some(Box::new((error, self.member.epoch))));
+        self.update_inbox(|inbox| inbox.end = Some(Box::new(error)));
     }
 }
 

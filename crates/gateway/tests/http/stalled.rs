@@ -104,42 +104,6 @@ async fn a_connection_whose_client_does_not_read_is_closed_after_too_many_answer
     assert!(begun.elapsed() < UNREAD.1, "{:?}", begun.elapsed());
 }
 
-/// The owner gives up a connection that its gateway has not polled for 15 s, or for 5 s after an empty reply.
-#[tokio::test(start_paused = true)]
-async fn a_gateway_asks_on_while_a_client_reads_slowly() {
-    let memory = Arc::new(Memory::default());
-    let (client, _served, _tracker) = connection_to(memory.clone(), UNREAD.0);
-    let event = ConnItem::Event {
-        name: "news".into(),
-        args: [vec![0x81, 0x59, 0x80, 0], vec![7; 32 << 10]].concat(),
-    };
-    memory.script.lock().unwrap().items.push((5, event));
-    let mut socket = opened(SOCKET, client).await;
-    tokio::time::sleep(Duration::from_secs(11)).await;
-    let seen = || -> Vec<u64> {
-        memory
-            .script
-            .lock()
-            .unwrap()
-            .polled
-            .iter()
-            .map(|asked| asked.1)
-            .collect()
-    };
-    assert!(seen().len() >= 5, "{:?}", seen());
-    assert!(
-        seen().iter().all(|seen| *seen == 0),
-        "it is not read: {:?}",
-        seen()
-    );
-    // The first frame, and the waiting events.
-    for _ in 0..2 {
-        timeout(HOUR, socket.next()).await.unwrap().unwrap().unwrap();
-    }
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(seen().last(), Some(&5));
-}
-
 #[tokio::test(start_paused = true)]
 async fn incomplete_message_counts_as_unread_bytes() {
     let (client, _served, tracker) = connection_with(100_000);

@@ -6,10 +6,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ciborium::Value;
 use clinch_gateway::{Backend, BoxFuture, GatewayCall, ListQuery, Listing, Scope, StreamBody};
+use clinch_types::relay::{Changed, Recipients, Relayed};
 use clinch_types::{
-    ActorError, ActorId, ActorInfo, ActorLook, ActorView, CallError, CallMeta, CallOp, CallReply,
-    CallResponse, ConnId, ConnItem, ConnReply, CreateSpec, Epoch, HttpBody, HttpReply, Key, Polled, RegionId,
-    ShardId, Target, TurnsReply, Version, Wait, WallMs, code, codec, group, slot_of,
+    ActorError, ActorId, ActorInfo, ActorLook, ActorStatus, ActorView, CallError, CallMeta, CallOp,
+    CallReply, CallResponse, ConnId, ConnItem, ConnReply, CreateSpec, Epoch, HttpBody, HttpReply, Key,
+    Polled, RegionId, ShardId, Target, TurnsReply, Version, Wait, WallMs, code, codec, group, slot_of,
 };
 use futures_util::StreamExt as _;
 
@@ -28,6 +29,14 @@ fn streamed(length: Option<u64>) -> Vec<u8> {
         body: HttpBody::Streamed { length },
     };
     codec::encode(&reply).expect("a short reply")
+}
+
+fn view_of(info: ActorInfo) -> ActorView {
+    let status = match info.awake {
+        true => ActorStatus::Running,
+        false => ActorStatus::Sleeping,
+    };
+    ActorView { info, status }
 }
 
 /// Longest request body that it accepts.
@@ -60,13 +69,29 @@ pub(crate) struct Memory {
     made: Mutex<Vec<String>>,
 }
 
-/// The items that every connection gets with its first poll, and the polls that came.
+/// The items that all connections get with the next poll of their relay.
 #[derive(Default)]
 pub(crate) struct Script {
     pub(crate) items: Vec<(u64, ConnItem)>,
     /// The version of the item for which responses of actions over connections have to wait.
     pub(crate) after: u64,
-    pub(crate) polled: Vec<(ConnId, u64)>,
+    members: Vec<u64>,
+}
+
+impl Script {
+    fn relayed_after(&mut self, seen: u64) -> Vec<(u64, ConnItem)> {
+        let messages = self.items.drain(..).map(|(version, item)| {
+            let relayed = Relayed {
+                version,
+                item,
+                to: Recipients::new(self.members.clone(), |_| false),
+                completes: true,
+            };
+            let data = codec::encode(&relayed).expect("an item fits a frame");
+            ConnItem::Message { text: false, data }
+        });
+        (seen + 1..).zip(messages).collect()
+    }
 }
 
 impl Memory {
@@ -116,7 +141,7 @@ impl Memory {
                 codec::encode(&record.info).expect("an actor's facts fit a frame")
             }
             CallOp::Look => codec::encode(&ActorLook {
-                view: record.info.clone().into(),
+                view: view_of(record.info.clone()),
                 warnings: Vec::new(),
             })
             .expect("an actor's facts fit a frame"),
@@ -151,13 +176,14 @@ impl Memory {
                 return Err(ActorError::new(group::USER, "forbidden", "not you").into());
             }
             CallOp::Connect { .. } | CallOp::Subscribe { .. } | CallOp::Disconnect { .. } => Vec::new(),
-            CallOp::Poll { conn, seen, .. } => {
-                let mut script = lock(&self.script);
-                let items: Vec<(u64, ConnItem)> = match seen {
-                    0 => std::mem::take(&mut script.items),
-                    _ => Vec::new(),
-                };
-                script.polled.push((conn, seen));
+            CallOp::Relay(change) => {
+                let joined = change.joined.iter().map(|member| member.number);
+                lock(&self.script).members.extend(joined);
+                let (relay, ended) = (ConnId(1), Vec::new());
+                codec::encode(&Changed { relay, ended }).expect("it fits a frame")
+            }
+            CallOp::Poll { seen, .. } => {
+                let items = lock(&self.script).relayed_after(seen);
                 if items.is_empty() {
                     wait_time = Duration::from_millis(200);
                 }
@@ -226,7 +252,6 @@ impl Memory {
             | CallOp::Restart
             | CallOp::Move { .. }
             | CallOp::Receive { .. }
-            | CallOp::Relay(_)
             | CallOp::Follow { .. } => {
                 return Err(ActorError::new(group::ACTOR, code::NOT_SUPPORTED, "there is one region").into());
             }
@@ -420,7 +445,7 @@ impl Backend for Memory {
             .filter(|info| query.ids.is_empty() || query.ids.contains(&info.id))
             .filter(|info| after.is_none_or(|after| info.id > after))
             .take(limit + 1)
-            .map(ActorView::from)
+            .map(view_of)
             .collect();
         let more = actors.len() > limit;
         actors.truncate(limit);

@@ -60,13 +60,6 @@ pub struct Asked {
     pub is_answered: bool,
 }
 
-pub(super) enum Answer {
-    Given(Testimony),
-    /// The node runs a release that does not know the request.
-    Unknown,
-    None,
-}
-
 /// The voters of a group, as its replica on this node knows them. `None` if the replica knows none yet, or has stopped.
 async fn voters(replica: &Replica) -> Option<Voters> {
     // Not from the metrics, which are empty until the replica has reported for the first time.
@@ -246,10 +239,12 @@ pub(crate) async fn answer(dispatcher: RaftDispatcher, inbound: Inbound) {
 }
 
 /// Asks a node with a known address, for replicas in doubt. From then on, that node counts no earlier process of this one.
-pub(super) async fn ask(dispatcher: &RaftDispatcher, transport: &Transport, node: NodeId) -> Answer {
-    let Ok(question) = dispatcher.doubts().question(dispatcher.cluster()) else {
-        return Answer::None;
-    };
+pub(super) async fn ask(
+    dispatcher: &RaftDispatcher,
+    transport: &Transport,
+    node: NodeId,
+) -> Option<Testimony> {
+    let question = dispatcher.doubts().question(dispatcher.cluster()).ok()?;
     let answer = dispatcher.fence().call(
         (transport, node),
         Class::Control,
@@ -258,14 +253,10 @@ pub(super) async fn ask(dispatcher: &RaftDispatcher, transport: &Transport, node
         ANSWER_MAX,
     );
     match answer.await {
-        Ok(bytes) => codec::decode(&bytes).map_or(Answer::None, Answer::Given),
-        Err(TransportError::Refused {
-            code: RefusalCode::UnknownKind,
-            ..
-        }) => Answer::Unknown,
+        Ok(bytes) => codec::decode(&bytes).ok(),
         Err(error) => {
             tracing::debug!(%node, %error, "a node does not say what it knows of this one");
-            Answer::None
+            None
         }
     }
 }

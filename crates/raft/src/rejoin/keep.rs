@@ -11,7 +11,7 @@ use clinch_transport::Transport;
 use clinch_types::NodeId;
 use openraft::raft::VoteRequest;
 
-use super::ask::{Answer, ask};
+use super::ask::ask;
 use super::hearing::{Ballot, Hearing, Stage, Voters, at};
 use super::{Doubts, Gate};
 use crate::Replica;
@@ -29,7 +29,7 @@ const TOLD_EVERY: u32 = 3;
 /// When the disk fails.
 pub(crate) async fn keep(dispatcher: &RaftDispatcher, transport: &Transport) -> anyhow::Result<()> {
     let doubts = dispatcher.doubts();
-    let (mut outdated, mut round) = (BTreeSet::new(), 0u32);
+    let mut round = 0u32;
     let has_waited = !doubts.is_over(dispatcher)?;
     while !doubts.is_over(dispatcher)? {
         let mut open = Vec::new();
@@ -42,13 +42,13 @@ pub(crate) async fn keep(dispatcher: &RaftDispatcher, transport: &Transport) -> 
         }
         let missing = doubts.missing(&open);
         if let Some(silent) = super::moved::too_few_answer(dispatcher, transport, &open).await {
-            doubts.say(open.len(), &silent, &outdated);
+            doubts.say(open.len(), &silent);
             tokio::time::sleep(ROUND).await;
             continue;
         }
         // Each request contains the explanation of this node, so that the other nodes can show it to their clients.
         let others = open.iter().flat_map(|(.., voters)| voters.sets.iter().flatten());
-        let told = others.filter(|node| round % TOLD_EVERY == 0 && **node != doubts.inner.node.0);
+        let told = others.filter(|node| round.is_multiple_of(TOLD_EVERY) && **node != doubts.inner.node.0);
         let asked: BTreeSet<u64> = missing.iter().chain(told).copied().collect();
         round += 1;
         let asks = asked.into_iter().map(|node| async move {
@@ -56,17 +56,11 @@ pub(crate) async fn keep(dispatcher: &RaftDispatcher, transport: &Transport) -> 
             (node, ask(dispatcher, transport, node).await)
         });
         for (node, answer) in futures_util::future::join_all(asks).await {
-            match answer {
-                // Only the first report counts. The node continues to work, so later reports would name ever later
-                // entries.
-                Answer::Given(testimony)
-                    if missing.contains(&node.0) || doubts.has_later_voters(node, &testimony) =>
-                {
-                    doubts.note(node, &testimony)?
-                }
-                Answer::Given(_) => {}
-                Answer::Unknown => drop(outdated.insert(node.0)),
-                Answer::None => drop(outdated.remove(&node.0)),
+            // Only the first report counts. The node continues to work, so later reports would name ever later entries.
+            if let Some(testimony) = answer
+                && (missing.contains(&node.0) || doubts.has_later_voters(node, &testimony))
+            {
+                doubts.note(node, &testimony)?;
             }
         }
         for (group, replica, voters) in &open {
@@ -75,7 +69,7 @@ pub(crate) async fn keep(dispatcher: &RaftDispatcher, transport: &Transport) -> 
         let left = open
             .iter()
             .filter(|(group, ..)| doubts.gate_by_reports(*group) != Gate::Open);
-        doubts.say(left.count(), &doubts.missing(&open), &outdated);
+        doubts.say(left.count(), &doubts.missing(&open));
         tokio::time::sleep(ROUND).await;
     }
     // A recovery may have ended the last doubt between two rounds.

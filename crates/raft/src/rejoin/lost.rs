@@ -20,7 +20,7 @@ use clinch_transport::Transport;
 use clinch_types::NodeId;
 use clinch_types::codec::{self, Decode, Encode};
 
-use super::ask::{Answer, ask};
+use super::ask::ask;
 use super::hearing::{Hearing, Stage, Voters};
 use super::{Doubts, Gate};
 use crate::{RaftDispatcher, Replica, stored_state};
@@ -206,7 +206,7 @@ pub(super) async fn keep(dispatcher: &RaftDispatcher, transport: &Transport) -> 
                 (node, ask(dispatcher, transport, node).await)
             });
             for (node, answer) in futures_util::future::join_all(asks).await {
-                let Answer::Given(testimony) = answer else {
+                let Some(testimony) = answer else {
                     continue;
                 };
                 for (group, reports) in reports.iter_mut().filter(|(_, reports)| is_waiting(reports)) {

@@ -371,11 +371,10 @@ impl Doubts {
     }
 
     /// Updates the explanation, and logs it if it has changed. `missing` are the nodes that have not reported yet.
-    /// `outdated` are the nodes whose release cannot report.
-    fn say(&self, groups: usize, missing: &BTreeSet<u64>, outdated: &BTreeSet<u64>) {
+    fn say(&self, groups: usize, missing: &BTreeSet<u64>) {
         let text = (groups > 0).then(|| {
             let reason = self.inner.kept.lock().reason.clone();
-            sentence(self.inner.node, groups, &reason, missing, outdated)
+            sentence(self.inner.node, groups, &reason, missing)
         });
         self.explain(text);
     }
@@ -436,13 +435,7 @@ pub async fn recover(
     }
 }
 
-fn sentence(
-    node: NodeId,
-    groups: usize,
-    reason: &str,
-    missing: &BTreeSet<u64>,
-    outdated: &BTreeSet<u64>,
-) -> String {
+fn sentence(node: NodeId, groups: usize, reason: &str, missing: &BTreeSet<u64>) -> String {
     let names = |nodes: &BTreeSet<u64>| {
         let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
         format!(
@@ -455,14 +448,7 @@ fn sentence(
     if missing.is_empty() {
         return format!("{what}: it is catching up");
     }
-    if missing.is_subset(outdated) {
-        format!(
-            "{what}: update {} to this release, which can say what is missing here",
-            names(missing)
-        )
-    } else {
-        format!("{what}: start {}, to learn what is missing here", names(missing))
-    }
+    format!("{what}: start {}, to learn what is missing here", names(missing))
 }
 
 #[cfg(test)]
@@ -471,20 +457,15 @@ mod tests {
 
     #[test]
     fn doubt_message_names_node_reason_and_remedy() {
-        let text = |missing: &[u64], outdated: &[u64]| {
-            let set = |nodes: &[u64]| nodes.iter().copied().collect();
-            sentence(NodeId(3), 17, "it is a copy", &set(missing), &set(outdated))
-        };
+        let text =
+            |missing: &[u64]| sentence(NodeId(3), 17, "it is a copy", &missing.iter().copied().collect());
         let what = "node 3 does not vote with 17 of its replicas, because it is a copy";
         assert_eq!(
-            text(&[2], &[]),
+            text(&[2]),
             format!("{what}: start node 2, to learn what is missing here")
         );
-        assert!(text(&[1, 2], &[2]).ends_with("start nodes 1 and 2, to learn what is missing here"));
-        assert!(
-            text(&[2], &[2]).ends_with("update node 2 to this release, which can say what is missing here")
-        );
-        assert!(text(&[], &[2]).ends_with("it is catching up"));
+        assert!(text(&[1, 2]).ends_with("start nodes 1 and 2, to learn what is missing here"));
+        assert!(text(&[]).ends_with("it is catching up"));
     }
 
     #[test]

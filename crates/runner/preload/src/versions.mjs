@@ -38,6 +38,8 @@ const OPTIONAL = new Map([["Kv", "kv"], ["Queue", "queue"], ["QueueMessage", "qu
 
 /** What this version of RivetKit has. */
 export const features = {
+  /** Whether it fits, and the runner has told its node so. */
+  isDurable: false,
   queues: true,
   /** Without them, a response leaves whole. */
   streams: true,

@@ -290,19 +290,16 @@ impl Call<'_> {
         };
         match tokio::time::timeout_at(deadline, tunnel.next()).await {
             Ok(Down::Retry) => Ok(Err("it is moving to another runner".to_owned())),
-            Ok(Down::Interrupted) => Err(CallError::Perhaps {
-                reason: "its runner disconnected before the actor answered".to_owned(),
-            }),
             Ok(Down::Failed(error)) => Err(error),
+            Ok(Down::Interrupted) | Err(_) => Err(CallError::Perhaps {
+                reason: format!("the runner at node {} has not answered in time", at.node),
+            }),
             Ok(first) => Ok(Ok(Opened {
                 actor: at.id,
                 id,
                 tunnel,
                 first,
             })),
-            Err(_) => Err(CallError::Perhaps {
-                reason: format!("the runner at node {} has not answered in time", at.node),
-            }),
         }
     }
 
@@ -454,7 +451,7 @@ impl Runners {
         let Some(input) = actor.create.as_ref().and_then(|create| create.input.as_ref()) else {
             return false;
         };
-        // After an error, as from an owner of an earlier release, the caller learns why the old input fails.
+        // After an error, the caller learns why the old input fails.
         matches!(
             ask(&self.router, Target::Id(id), (REPLACE_INPUT, input), false).await,
             Ok((_, true))

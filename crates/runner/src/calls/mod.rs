@@ -233,7 +233,7 @@ impl Runners {
         ActorCalls::join(others.into_iter().chain([self.calls.of(&subject)]))
     }
 
-    /// The answers of the other nodes, without those that are silent or of an earlier release.
+    /// The answers of the other nodes, without those that are silent.
     async fn ask_peers<T: codec::Decode<()>>(&self, request: &PeerRequest) -> Vec<T> {
         let Ok(body) = codec::encode(request).map(bytes::Bytes::from) else {
             return Vec::new();

@@ -2,7 +2,7 @@
 //! reach the original, and updates all of them when it sees a new version.
 //!
 //! Invariant: settings change only at the original. A mirror accepts new names and pools, and keeps them until the original has them.
-//! On disk: the state and the KV entry `e` are as in the original, and the entry `m` is a [`Progress`]. Earlier releases read no mirror.
+//! On disk: the state and the KV entry `e` are as in the original, and the entry `m` is a [`Progress`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use clinch_types::{
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
-use super::{CACHED, PoolChange, Pools, entry, if_exists, is_from_earlier_release, target};
+use super::{CACHED, PoolChange, Pools, entry, if_exists, target};
 use crate::eviction::{self, Evictions};
 use crate::storage::{READ, WRITE, answer, ask, ask_with_meta};
 
@@ -229,7 +229,7 @@ impl Mirrors {
                 while let Err(error) = mirrors.update_all(&namespace).await {
                     tracing::debug!(namespace, %error, "a mirror of the pools was not updated");
                     tokio::time::sleep(RETRY).await;
-                    if error.reaction() == Reaction::Final && !is_from_earlier_release(&error) {
+                    if error.reaction() == Reaction::Final {
                         // The next read tries again.
                         mirrors.updates_of(&namespace).lock().seen = Default::default();
                         break;

@@ -321,11 +321,6 @@ pub(crate) fn if_exists<T>(answer: Result<T, CallError>) -> Result<Option<T>, Ca
     }
 }
 
-/// Whether the owner of the actor runs an earlier release, which lacks the action.
-fn is_from_earlier_release(error: &CallError) -> bool {
-    matches!(error, CallError::Failed(error) if error.is(group::ACTOR, code::ACTION_NOT_FOUND))
-}
-
 /// A KV entry of the actor, or its default.
 pub(crate) fn entry<T: codec::Decode<()> + Default>(kv: &Kv<'_>, key: [u8; 1]) -> Result<T, Error> {
     let stored = kv.get_bytes(key)?.map(|bytes| codec::decode(&bytes)).transpose();

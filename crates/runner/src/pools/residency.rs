@@ -2,7 +2,7 @@
 //!
 //! Invariant: once a pool has had a runner there, its actors start in no other region, except for older types that have never had
 //! one there. A serverless pool runs wherever its URL leads.
-//! On disk: the KV entry `r` of the actor with the pools is a [`Homes`]. Earlier releases do not read it.
+//! On disk: the KV entry `r` of the actor with the pools is a [`Homes`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -12,7 +12,7 @@ use bincode::{Decode, Encode};
 use clinch_actor::{Error, Kv};
 use clinch_types::{CallError, RegionId, planted};
 
-use super::{Pools, entry, if_exists, is_from_earlier_release, target};
+use super::{Pools, entry, if_exists, target};
 use crate::directory::RunnerInfo;
 use crate::runners::Runners;
 use crate::storage::{answer, ask};
@@ -115,17 +115,9 @@ impl<'a> Residency<'a> {
             names,
             has_runner,
         };
-        match ask(
-            &self.runners.router,
-            target(self.namespace, None),
-            (ACTION, &turn),
-            false,
-        )
-        .await
-        {
-            Err(error) if is_from_earlier_release(&error) => Ok(false),
-            answered => Ok(if_exists(answered)?.is_some_and(|(_, stays)| stays)),
-        }
+        let pools = target(self.namespace, None);
+        let answer = ask(&self.runners.router, pools, (ACTION, &turn), false).await;
+        Ok(if_exists(answer)?.is_some_and(|(_, stays)| stays))
     }
 }
 

@@ -101,7 +101,6 @@ impl Runners {
                 let answer = self
                     .ask_peer(place.node, &PeerRequest::HasRequest(place.socket))
                     .await;
-                // Earlier releases do not know the question.
                 answer.map_or_else(
                     || self.transport.is_up(place.node),
                     |answer| codec::decode(&answer) != Ok(false),

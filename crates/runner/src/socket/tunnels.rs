@@ -17,10 +17,10 @@ use crate::tunnel::{Down, Downlink, Share, Up, WINDOW, WINDOW_STEP};
 
 /// Bytes of one message to a gateway. Longer bodies go in pieces.
 pub(crate) const PIECE_MAX: usize = 8 << 20;
-/// Tells the preload that this node never runs a call again. Without it, the preload commits before each call.
+/// Tells the preload that this node never runs a call again. Without it, the preload refuses the call.
 const NO_RERUN: &str = "x-clinch-marked";
-/// The requests that get that header. The preload of release 0.1.2 asks for the last path, and waits for the header there.
-const NO_RERUN_PATHS: [&str; 3] = ["/action/", "/queue/", "/request/.clinch-mark/"];
+/// The requests that get that header. The preload cannot tell the last kind, which is raw, from an action.
+const NO_RERUN_PATHS: [&str; 3] = ["/action/", "/queue/", "/request/action/"];
 
 /// Adds that header to a request for a durable runner.
 pub(super) fn announce_no_rerun(head: &mut RequestHead) {

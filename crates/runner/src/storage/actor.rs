@@ -282,7 +282,7 @@ impl Record {
         let is_durable = self.place.as_ref().is_some_and(|old| old.is_durable);
         let adopted = match self.place.as_ref().map(|old| &old.runner) {
             Some(None) if pool == self.pool => Adopted::Starting,
-            // Its callers have their errors, and a node up to release 0.1.2 runs their calls again. So no commit may come by another socket.
+            // Its callers have their errors. So no commit may come by another socket.
             Some(runner) if *runner == place.runner && is_durable => {
                 return self.end_and_settle(c, Outcome::Lost).map(|()| Adopted::No);
             }

@@ -31,7 +31,7 @@ const LINK_MESSAGE_MAX: usize = crate::MESSAGE_MAX + (1 << 20);
 const WRITE_BYTES: usize = 256 << 10;
 /// Messages that are taken from the queue at once.
 const BATCH_MAX: usize = 1024;
-/// The header of a gateway that reads [`Down::Repeat`]. Releases up to 0.1.1 send none, and ignore it.
+/// The header of a link. Without it, release 0.1.3 sends no [`Down::Repeat`].
 const READS_REPEATS: &[u8] = &[1];
 
 /// The links of this node's gateway.
@@ -182,12 +182,7 @@ impl Drop for Served {
 impl Runners {
     /// Serves the link of another node's gateway until it breaks.
     pub async fn serve_link(self: Arc<Self>, gateway: NodeId, exchange: InboundExchange) {
-        let InboundExchange {
-            mut out,
-            input,
-            header,
-            ..
-        } = exchange;
+        let InboundExchange { mut out, input, .. } = exchange;
         if out.write(Bytes::from_static(&[codec::FORMAT])).await.is_err() {
             return;
         }
@@ -221,10 +216,7 @@ impl Runners {
             for (id, _) in downs.iter().filter(|(_, down)| down.is_last()) {
                 served.0.lock().remove(id);
             }
-            match header.starts_with(READS_REPEATS) {
-                true => (recent.shorten(downs), shares),
-                false => (downs, shares),
-            }
+            (recent.shorten(downs), shares)
         });
         tokio::select! {
             biased;

@@ -88,7 +88,7 @@ pub(crate) enum Up {
 pub(crate) enum Down {
     /// It has had no effect. The gateway looks for the actor again.
     Retry,
-    /// Its runner has ended while it ran, so its outcome is unknown. Only releases up to 0.1.2 send this.
+    /// Its outcome is unknown. No node sends this: it keeps the numbers of the later variants.
     Interrupted,
     Failed(CallError),
     Done,

@@ -32,7 +32,7 @@ fn size(key: &[u8], value: Option<&[u8]>) -> usize {
     128 + key.len() + value.map_or(0, <[u8]>::len)
 }
 
-/// A write as it is sent. A page is sent whole, as `store` has it, so that the commands of earlier releases can read it.
+/// A write as it is sent. A page is sent whole, as `store` has it, so that its reader needs no base.
 fn sent(store: &Provisional, key: &[u8], value: Option<&[u8]>) -> io::Result<(Vec<u8>, Option<Vec<u8>>)> {
     Ok(match PageRecords::of(key) {
         Some(page) => (page.base_key(), page.read(store)?.map(Vec::from)),

@@ -56,7 +56,7 @@ pub struct StoredActor {
     pub schedules: Vec<StoredSchedule>,
     /// Keys and values of its KV entries whose keys begin with 0xFF and `w`: the records of its workflows.
     pub workflows: Vec<(Blob, Blob)>,
-    /// Its SQL database, which may be empty. It comes with the state, except from an earlier release.
+    /// Its SQL database, which may be empty. It comes with the state.
     #[serde(default)]
     pub database: Option<StoredDatabase>,
 }

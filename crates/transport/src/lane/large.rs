@@ -1,7 +1,7 @@
 //! On a long link, a large reply to a call has a stream of its own. On that of its class, all later replies would wait for it, and for
 //! each of its lost packets.
 //!
-//! The acceptor opens the stream, and writes one frame. Diallers of earlier releases allow no such stream.
+//! The acceptor opens the stream, and writes one frame.
 //! Invariant: a reply for which no stream is free stays on that of its class. So the limit of streams also bounds their memory.
 
 use std::pin::pin;

@@ -161,7 +161,7 @@ pub struct Page<V> {
     pub count: u64,
     /// The number of actors of the type that were looked at.
     pub searched: u64,
-    /// For each condition and then each field: how well it fits the best of these actors. Releases before 0.1.2 leave it out.
+    /// For each condition and then each field: how well it fits the best of these actors.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fits: Vec<Fit>,
 }

@@ -168,12 +168,11 @@ impl Gateway for Http {
                     "{}. Let the proxy pass requests of 16 MiB, or give the address of a node",
                     error.message
                 )),
-                code::SERVICE_UNAVAILABLE | code::REQUEST_TIMEOUT | code::OVERLOADED | "rate_limit" | "incoming_timed_out" => {
-                    Error::Unavailable(error.message)
-                }
-                code::NOT_FOUND => Error::Refused(format!(
-                    "{error}. The node of this gateway runs an earlier release, which has no backups: upgrade all nodes"
-                )),
+                code::SERVICE_UNAVAILABLE
+                | code::REQUEST_TIMEOUT
+                | code::OVERLOADED
+                | "rate_limit"
+                | "incoming_timed_out" => Error::Unavailable(error.message),
                 "invalid_input" => Error::Refused(error.message),
                 _ => Error::Refused(Failure::from(error).error.to_string()),
             })

@@ -25,7 +25,7 @@ use crate::commands::actors_sql::copy_pages;
 use crate::exit::Failure;
 use clinch_server::SystemClock;
 
-const EARLIER_RELEASE: &str = "a node runs an earlier release of Clinch, which cannot hand it out";
+const NOT_SENT: &str = "its owner has not sent it";
 
 /// The problem that this program has with the database of an actor.
 pub(super) async fn problem(
@@ -35,7 +35,7 @@ pub(super) async fn problem(
 ) -> Option<Problem> {
     let schema = kind.schema().filter(|_| actor.state.is_some())?;
     let tried = match &actor.database {
-        None => Err(anyhow::anyhow!(EARLIER_RELEASE)),
+        None => Err(anyhow::anyhow!(NOT_SENT)),
         // The registry has tried an empty one.
         Some(stored) if stored.count == 0 || stored.schema == schema.hash() => return None,
         Some(_) => try_migrations(client, kind, &**schema, actor).await,
@@ -111,9 +111,7 @@ impl Source {
             .next()
             .await?;
         let actor = actors.into_iter().flatten().next();
-        actor
-            .map(|actor| actor.database.context(EARLIER_RELEASE))
-            .transpose()
+        actor.map(|actor| actor.database.context(NOT_SENT)).transpose()
     }
 }
 

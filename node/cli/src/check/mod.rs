@@ -9,18 +9,16 @@ pub(super) mod pages;
 mod report;
 
 use clinch_actor::Registry;
-use clinch_client::{HttpClient, percent_encode};
+use clinch_client::HttpClient;
 use clinch_shard::stored::StoredActor;
-use clinch_types::{ActorError, code, group};
+use clinch_types::{ActorError, code};
 
 use self::judge::Judge;
 use self::pages::Pages;
-use self::report::{Example, Problem, Report};
+use self::report::{Example, Report};
 use super::exit::{Failure, Outcome};
 use super::remote::Common;
 use super::terminal::print;
-use super::typed::Ask as _;
-use clinch_server::internal::model::{ActorList, ActorNames, NamespaceList, PoolDetails};
 
 /// Say which stored states, schedules, workflows and databases this program would misread
 #[derive(Debug, clap::Args)]
@@ -40,25 +38,11 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
     let (client, namespace) = (args.common.remote.client()?, args.namespace.as_deref());
     let mut report = Report::default();
-    match check_all(&client, namespace, registry, &mut report).await {
-        Ok(()) => {}
-        Err(error) if pages::is_of_earlier_release(&error) => {
-            let why = match error.is(group::GUARD, code::NOT_SUPPORTED) {
-                true => error.message,
-                false => "the gateway runs an earlier release of Clinch".to_owned(),
-            };
-            report.unchecked = Some(format!(
-                "states and schedules: {why}, which cannot hand them out. Only the names of the actor types were compared. \
-                 Upgrade Clinch on all nodes with your actors unchanged, and check again"
-            ));
-            compare_names(&client, namespace, registry, &mut report).await?;
+    if let Err(mut error) = check_all(&client, namespace, registry, &mut report).await {
+        if namespace.is_none() && error.is("api", code::FORBIDDEN) {
+            error.message += " (all namespaces need a secret token for all; --namespace checks one)";
         }
-        Err(mut error) => {
-            if namespace.is_none() && error.is("api", code::FORBIDDEN) {
-                error.message += " (all namespaces need a secret token for all; --namespace checks one)";
-            }
-            return Err(error.into());
-        }
+        return Err(error.into());
     }
     print(&match args.common.json {
         true => report.as_json().to_string(),
@@ -97,51 +81,5 @@ async fn check_all(
         }
     }
     open.iter().for_each(|whole| judge.whole_actor(whole));
-    Ok(())
-}
-
-/// For a cluster of an earlier release: finds the types of the running program that have actors, and that this program lacks.
-async fn compare_names(
-    client: &HttpClient,
-    only: Option<&str>,
-    registry: &Registry,
-    report: &mut Report,
-) -> Result<(), ActorError> {
-    let namespaces = match only {
-        Some(only) => vec![only.to_owned()],
-        None => {
-            let all: NamespaceList = client.get("/namespaces").await?.value;
-            all.namespaces.into_iter().map(|one| one.name).collect()
-        }
-    };
-    for namespace in namespaces {
-        let query = format!("namespace={}", percent_encode(&namespace));
-        let names = client
-            .get::<ActorNames>(&format!("/actors/names?{query}"))
-            .await?;
-        // Releases without TypeScript actors do not have this route.
-        let pool = client
-            .get::<PoolDetails>(&format!("/pools/default?{query}"))
-            .await
-            .unwrap_or_default();
-        for name in names
-            .names
-            .keys()
-            .filter(|name| registry.get(name).is_none() && !pool.names.contains(name))
-        {
-            let mut cursor = Some(String::new());
-            while let Some(after) = cursor {
-                let (of, after) = (percent_encode(name), percent_encode(&after));
-                let path = format!("/actors?{query}&name={of}&limit=1000&cursor={after}");
-                let page: ActorList = client.get(&path).await?.value;
-                for actor in page.actors {
-                    let (id, key) = (actor.actor_id, actor.key);
-                    let namespace = namespace.clone();
-                    report.add(name, &Problem::NoCode, Example { namespace, key, id });
-                }
-                cursor = page.pagination.cursor;
-            }
-        }
-    }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clinch_client::{HttpClient, percent_encode};
 use clinch_shard::stored::StoredActor;
-use clinch_types::{ActorError, ActorId, code, group};
+use clinch_types::{ActorError, ActorId, code};
 use http::Method;
 use serde::Deserialize;
 
@@ -24,12 +24,6 @@ pub(crate) struct Pages<'a> {
 struct Page {
     actors: Vec<StoredActor>,
     cursor: Option<String>,
-}
-
-/// Whether the gateway does not have the route, or an owner does not have its operation.
-pub(crate) fn is_of_earlier_release(error: &ActorError) -> bool {
-    // An earlier gateway reads `stored` as the id of an actor, which can only be deleted.
-    error.is("api", "method_not_allowed") || error.is(group::GUARD, code::NOT_SUPPORTED)
 }
 
 impl<'a> Pages<'a> {

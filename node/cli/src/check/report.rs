@@ -103,7 +103,7 @@ impl Problem {
             Self::UncheckedDatabase(why) => (
                 UNCHECKED_DATABASE,
                 format!("the migrations were not tried on the database: {why}"),
-                "check again when the cause is gone. For an earlier release, first upgrade Clinch with your migrations unchanged".into(),
+                "check again when the cause is gone".into(),
             ),
             Self::Parks(why) => (
                 "parked-run",
@@ -159,8 +159,6 @@ struct Finding {
 pub(super) struct Report {
     pub(super) actors: u64,
     pub(super) schedules: u64,
-    /// What could not be checked, and why.
-    pub(super) unchecked: Option<String>,
     /// By type and code, and then by cause.
     findings: BTreeMap<(String, &'static str), BTreeMap<String, Finding>>,
 }
@@ -202,7 +200,7 @@ impl Report {
 
     /// Why the check has failed, if it has.
     pub(super) fn failure(&self) -> Option<String> {
-        let is_complete = self.unchecked.is_none() && self.findings.is_empty();
+        let is_complete = self.findings.is_empty();
         match self
             .findings()
             .filter(|finding| finding.code != UNCHECKED_DATABASE)
@@ -222,7 +220,8 @@ impl Report {
             "actors": self.actors,
             "schedules": self.schedules,
             "findings": self.findings().collect::<Vec<_>>(),
-            "unchecked": self.unchecked,
+            // Scripts read this member.
+            "unchecked": null,
         })
     }
 
@@ -238,10 +237,9 @@ impl Report {
             let _ = writeln!(out, "  remedy: {}\n", visible(&finding.remedy));
         }
         let (actors, schedules) = (counted(self.actors, "actor"), counted(self.schedules, "schedule"));
-        out + &match (&self.unchecked, self.findings.is_empty()) {
-            (Some(unchecked), _) => format!("not checked: {}", visible(unchecked)),
-            (None, true) => format!("checked {actors} and {schedules}: this program reads all of them"),
-            (None, false) => format!("checked {actors} and {schedules}"),
+        out + &match self.findings.is_empty() {
+            true => format!("checked {actors} and {schedules}: this program reads all of them"),
+            false => format!("checked {actors} and {schedules}"),
         }
     }
 }

@@ -384,12 +384,9 @@ fn actors_text(
 
 /// The status of an actor. For a crashed actor also the error, since when it fails, and when the next attempt follows.
 fn status_text(actor: &ListedActor, now_ms: u64) -> String {
-    let Some(status) = actor.status.as_deref() else {
-        // Gateways of earlier releases do not send a status.
-        return "-".to_owned();
-    };
+    let status = &actor.status;
     let Some(crash) = &actor.crash else {
-        return status.to_owned();
+        return status.clone();
     };
     let since = crash
         .since_ts
@@ -456,7 +453,6 @@ mod tests {
         assert_eq!(crashed(Value::Null), format!("{why} with the next call"));
         assert_eq!(crashed(json!(63_500)), format!("{why} in 2s"));
         assert_eq!(status_text(&json!({"status": "sleeping"}), 0), "sleeping");
-        assert_eq!(status_text(&json!({}), 0), "-");
     }
 
     #[test]

@@ -110,7 +110,7 @@ async fn set(name: &str, region: Option<&str>, data_is_not_needed: bool, common:
         });
     };
     let copy = client.get::<CopyStatus>(&path).await?;
-    let done = match copy.all()[..] {
+    let done = match copy.copies[..] {
         [_] => format!("{name} is copied to region {region}"),
         _ => format!("each region gets a copy of what the other one has of {name}"),
     };
@@ -119,7 +119,7 @@ async fn set(name: &str, region: Option<&str>, data_is_not_needed: bool, common:
 
 /// Names the copies that could not take over, because the region of their actors has the majority of the votes.
 fn warnings_of(answer: &CopyStatus) -> impl Iterator<Item = String> {
-    let helpless = answer.all().into_iter().filter(|copy| copy.source_has_majority);
+    let helpless = answer.copies.iter().filter(|copy| copy.source_has_majority);
     helpless.map(|copy| {
         let (region, source) = (cell(&copy.place.region), cell(&copy.source));
         format!(
@@ -197,8 +197,8 @@ pub(crate) async fn run(args: &Args) -> Outcome {
                 copy.json.to_string()
             } else {
                 let lines = copy
-                    .all()
-                    .into_iter()
+                    .copies
+                    .iter()
                     .map(|copy| copy_text(&copy.place, copy.problem.as_deref(), SystemClock.wall()));
                 lines.chain(warnings_of(&copy)).collect::<Vec<_>>().join("\n")
             })

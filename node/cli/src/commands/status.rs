@@ -109,7 +109,6 @@ fn status_text(cluster: &ClusterStatus) -> String {
         return format!("node {node} is not part of a cluster yet");
     }
     let (name, id) = (cell(&cluster.name), cell(&cluster.cluster));
-    // Nodes of earlier releases do not name it.
     let engine = cluster.engine.as_deref();
     let engine = engine.map_or_else(String::new, |engine| {
         format!(" (storage engine: {})", visible(engine))

@@ -27,11 +27,7 @@ pub(super) struct Peer<'a> {
 
 /// Whether the node that gives this answer to `/ready` has entered a cluster.
 pub(super) fn has_entered(answer: &Answer) -> bool {
-    let Probe { code, reason, .. } = answer.read();
-    // Releases before 0.1.2 give no code.
-    answer.status == 200
-        || code == "unavailable"
-        || code.is_empty() && reason.is_some_and(|reason| !reason.contains("starting"))
+    answer.status == 200 || answer.read::<Probe>().code == "unavailable"
 }
 
 pub(super) async fn examine<'a>(own: &'a Member, member: &'a Member, reach: &Reach) -> Peer<'a> {
@@ -55,7 +51,7 @@ pub(super) async fn examine<'a>(own: &'a Member, member: &'a Member, reach: &Rea
     }
 }
 
-/// Whether a running node refuses the tokens or the CA of a bundle, and none accepts them. Before 0.1.2, nodes check only the runner token.
+/// Whether a running node refuses the tokens or the CA of a bundle, and none accepts them.
 pub(super) async fn refuse_tokens(
     peers: &[Peer<'_>],
     manifest: &Manifest,

@@ -13,7 +13,6 @@ const ABOUT: &str = "runners";
 
 /// Examines the runners of all namespaces, and the pools of the namespace `default`.
 pub(super) async fn examine(gateway: &str, token: Option<&str>, reach: &Reach) -> Vec<Finding> {
-    // Nodes of earlier releases have none of these routes.
     let body = async |path| {
         get(gateway, path, token, reach)
             .await

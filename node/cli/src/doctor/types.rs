@@ -8,11 +8,11 @@ use tokio::time::Instant;
 
 use super::Finding;
 use crate::ask::Reach;
-use crate::check::pages::{self, Pages};
+use crate::check::pages::Pages;
 
 const ABOUT: &str = "actor types";
 
-/// Searches the actors of all namespaces for as long as one response may take. A cluster of an earlier release gives no finding.
+/// Searches the actors of all namespaces for as long as one response may take.
 pub(super) async fn examine(gateway: &str, token: Option<&str>, reach: &Reach) -> Option<Finding> {
     let client = HttpClient::trusting(&reach.trust, gateway, token.map(str::to_owned), reach.timeout);
     let (mut pages, until) = (Pages::without_code(&client), Instant::now() + reach.timeout);
@@ -23,7 +23,6 @@ pub(super) async fn examine(gateway: &str, token: Option<&str>, reach: &Reach) -
                 .into_iter()
                 .for_each(|actor| *found.entry(actor.name).or_default() += 1),
             Ok(Ok(None)) => break true,
-            Ok(Err(error)) if pages::is_of_earlier_release(&error) => return None,
             // Other findings say why a shard does not answer.
             Ok(Err(_)) | Err(_) => break false,
         }

@@ -5,7 +5,6 @@
 use std::io::{IsTerminal as _, stdin, stdout};
 
 use clinch_types::text::visible;
-use clinch_types::{code, group};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -47,34 +46,14 @@ struct Plan {
 }
 
 impl Plan {
-    /// `None` unless the run has failed. Also returns whether the actor knows other commands than `retry`.
-    async fn of(run: &Chosen<'_>) -> Outcome<(Option<Self>, bool)> {
-        let failed = run.listed.as_ref();
-        let failed = failed.filter(|run| ["failed", "cancelled"].contains(&&*run.status));
+    /// `None` unless the run has failed.
+    async fn of(run: &Chosen<'_>) -> Outcome<Option<Self>> {
         if run.is_hosted {
-            return Ok((failed.map(|_| Self::default()), false));
+            let mut listed = run.listed.iter();
+            let has_failed = listed.any(|run| ["failed", "cancelled"].contains(&&*run.status));
+            return Ok(has_failed.then(Self::default));
         }
-        match run.ask("plan").await {
-            Ok(answer) => return Ok((read(&answer["plan"])?, true)),
-            // The answers of a gateway, and of an owner, of an earlier release.
-            Err(error)
-                if error.code == "method_not_allowed"
-                    || error.is(group::ACTOR, code::INVALID_REQUEST)
-                    || error.is(group::ACTOR, code::PAUSED) => {}
-            Err(error) => return Err(error.into()),
-        }
-        let entries = failed.into_iter().flat_map(|run| &run.entries);
-        let repeated = entries
-            .filter(|entry| matches!(entry["kind"].as_str(), Some("step" | "update" | "repeat")))
-            .filter_map(|entry| entry["name"].as_str().map(str::to_owned));
-        let plan = Self {
-            why_new_run: Some("a node runs an earlier release, which cannot continue failed runs".to_owned()),
-            repeated: repeated.collect(),
-            omitted: failed.map_or(0, |run| run.omitted),
-            ..Self::default()
-        };
-        // A run that is not listed may have failed.
-        Ok(((failed.is_some() || run.listed.is_none()).then_some(plan), false))
+        Ok(read(&run.ask("plan").await?["plan"])?)
     }
 
     fn say_new_run(&self, workflow: &str) {
@@ -124,7 +103,7 @@ impl Args {
                 "--new-run is for Rust actors: a TypeScript actor has one run, which continues",
             ));
         }
-        let (plan, can_resume) = Plan::of(&run).await?;
+        let plan = Plan::of(&run).await?;
         let new_run = plan
             .as_ref()
             .filter(|plan| self.new_run || plan.why_new_run.is_some());
@@ -165,16 +144,16 @@ impl Args {
             if !is_confirmed(question)? {
                 return Err(Failure::failed("nothing was changed"));
             }
-            if Plan::of(&run).await?.0 != plan {
+            if Plan::of(&run).await? != plan {
                 return Err(Failure::failed(
                     "nothing was changed, because the run has changed meanwhile: run the command again",
                 ));
             }
         }
-        let command = match (can_resume, new_run) {
-            (false, _) => "retry",
-            (true, Some(_)) => "restart",
-            (true, None) => "resume",
+        let command = match (run.is_hosted, new_run) {
+            (true, _) => "retry",
+            (false, Some(_)) => "restart",
+            (false, None) => "resume",
         };
         run.report("retry", run.change(command).await?, more)
     }

@@ -33,10 +33,6 @@ pub(super) struct Args {
 pub(super) struct Run {
     name: String,
     pub(super) status: String,
-    #[serde(default)]
-    pub(super) entries: Vec<Value>,
-    #[serde(default)]
-    pub(super) omitted: usize,
 }
 
 /// The run that the arguments name.

@@ -65,18 +65,12 @@ impl Lines {
     }
 }
 
-/// `None` if the nodes are of a release that does not tell it.
-pub(super) async fn code_of(gateway: &Gateway, name: &Name) -> Result<Option<Code>> {
-    match Request::Fill(name.slot(), Fill::Code(name.actor_type.clone()))
-        .ask(gateway)
-        .await
-    {
-        Ok(Reply::Code(code)) => Ok(Some(code)),
-        Err(error) if !error.is("validation", "invalid_input") => Err(error.into()),
-        _ => {
-            say("warning: migrations are not checked, because a node runs an earlier release");
-            Ok(None)
-        }
+/// What the nodes know of the code of an actor's type.
+pub(super) async fn code_of(gateway: &Gateway, name: &Name) -> Result<Code> {
+    let request = Request::Fill(name.slot(), Fill::Code(name.actor_type.clone()));
+    match request.ask(gateway).await? {
+        Reply::Code(code) => Ok(code),
+        other => anyhow::bail!("unexpected answer: {other:?}"),
     }
 }
 
@@ -170,7 +164,7 @@ impl PendingWork {
                     code_of(gateway, name).await.map_err(failure)?,
                 );
             }
-            if let Some(Some(code)) = codes.get(&name.actor_type)
+            if let Some(code) = codes.get(&name.actor_type)
                 && let Err(error) = check_versions(gateway, code, &actor, &copy, replaces).await
             {
                 if !self.paused {
@@ -190,7 +184,6 @@ impl PendingWork {
                     work.iter()
                         .for_each(|one| lines.say(name, &format!("{verb}: {one}")));
                     if name.is_hosted() && !work.is_empty() {
-                        // Release 0.1.1 has imported such an actor without a flag.
                         if sum.is_empty() && !self.is_decided() {
                             lines.say(name, "warning: this work runs when it wakes, unless you add --drop-pending-work or --paused");
                         }

@@ -53,11 +53,7 @@ pub(crate) async fn import(
     let gateway = Gateway::reach(&common.remote).await?;
     prepare.await?;
     let name = stored_name(&gateway, &name).await.map_err(refused)?;
-    let migrations = code_of(&gateway, &name)
-        .await
-        .map_err(refused)?
-        .map(|code| code.migrations)
-        .unwrap_or_default();
+    let migrations = code_of(&gateway, &name).await.map_err(refused)?.migrations;
     let load = Arc::new(Mutex::new(Load {
         file: file.to_owned(),
         source,

@@ -338,7 +338,7 @@ impl LocalCluster {
             .and_then(|http| http.get("stop-delay-ms"))
             .is_none()
         {
-            // No load balancer waits here. It is a variable, because the program may be an earlier release without this setting.
+            // No load balancer waits here.
             environment
                 .entry("CLINCH_HTTP_STOP_DELAY_MS".into())
                 .or_insert_with(|| "0".into());

@@ -31,12 +31,9 @@ pub(super) async fn gateway(
         client
             .request(Method::GET, &format!("/pools?namespace={namespace}"), None)
             .await?;
-        // Only this request needs the kind `runner`. Gateways before 0.1.2 lack it.
+        // Only this request needs the kind `runner`.
         let path = format!("/runners/admission?namespace={namespace}");
-        match client.request(Method::GET, &path, None).await {
-            Err(error) if error.code != code::NOT_FOUND => Err(error),
-            _ => Ok(()),
-        }
+        client.request(Method::GET, &path, None).await
     };
     let Err(error) = asked.await else {
         return format!(

@@ -51,7 +51,6 @@ impl NodeBackend {
                 created: self.clock.wall(),
             };
             let made = self.control.propose(command, SECRET_MAX).await;
-            // This also fails when the control leader runs an earlier release, which does not know the command.
             made.map_err(|error| unavailable(&error))?;
         }
         let mut state = self.control.watch();

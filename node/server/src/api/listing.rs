@@ -3,13 +3,13 @@
 //! Invariant: an actor that lives is not left out. If its shard cannot say, the list fails.
 //! Not here: the page of one shard (`clinch-shard`), who may list actors (`clinch-gateway`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clinch_gateway::{ListQuery, Listing};
 use clinch_types::{
     ActorError, ActorId, ActorView, CallError, Homes, ListRequest, RegionId, RouteMap, ShardId, Slot,
-    ViewReply, code, group, limits,
+    ViewReply, limits,
 };
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -27,11 +27,7 @@ const IDS_AT_ONCE: usize = 128;
 impl NodeBackend {
     pub(crate) async fn list_all(&self, query: ListQuery) -> Result<Listing, CallError> {
         if !query.ids.is_empty() {
-            match self.look_up(&query).await {
-                // An owner of an earlier release only lists.
-                Err(error) if is_not_supported(&error) => {}
-                found => return found,
-            }
+            return self.look_up(&query).await;
         }
         loop {
             let (map, homes) = self.router.maps();
@@ -88,11 +84,7 @@ impl NodeBackend {
             )
         });
         let looks: Vec<_> = looks.collect();
-        let answers = futures_util::future::join_all(looks).await.into_iter();
-        answers
-            .filter_map(Result::err)
-            .find(|error| !is_not_supported(error))
-            .map_or(Ok(()), Err)
+        futures_util::future::try_join_all(looks).await.map(drop)
     }
 
     /// Lists the shards of these maps. `asked` gets those that have answered.
@@ -107,16 +99,15 @@ impl NodeBackend {
             Some(cursor) => parse_cursor(cursor)?,
             None => (ShardId(0), None),
         };
-        let by_shard = shards_of(map, homes, query);
         let request = |shard: ShardId, after: Option<ActorId>, limit: usize| ListRequest {
             shard,
             namespace: query.namespace.clone(),
             name: query.name.clone(),
-            ids: by_shard.get(&shard).cloned().unwrap_or_default(),
+            ids: Vec::new(),
             after,
             limit: u32::try_from(limit).unwrap_or(u32::MAX),
         };
-        let shards: Vec<ShardId> = by_shard.range(first..).map(|(shard, _)| *shard).collect();
+        let shards = shards_of(map, homes, query).split_off(&first);
         let pages = shards.into_iter().map(|shard| {
             let request = request(shard, after.filter(|_| shard == first), limit);
             async move { (shard, self.page(homes, request, query.region).await) }
@@ -198,32 +189,15 @@ impl NodeBackend {
     }
 }
 
-fn is_not_supported(error: &CallError) -> bool {
-    matches!(error, CallError::Failed(error) if error.is(group::GUARD, code::NOT_SUPPORTED))
-}
-
-/// The shards to ask, and the ids that the query wants from each. Without ids, a shard lists all its actors.
-fn shards_of(map: &RouteMap, homes: &Homes, query: &ListQuery) -> BTreeMap<ShardId, Vec<ActorId>> {
-    let mut by_shard: BTreeMap<ShardId, Vec<ActorId>> = BTreeMap::new();
-    for id in &query.ids {
-        // The actor may have moved to any region.
-        for region in homes.regions_of(&query.namespace) {
-            if let Some(shard) = homes.shard_in(map, region, id.slot()) {
-                by_shard.entry(shard).or_default().push(*id);
-            }
-        }
-    }
-    if query.ids.is_empty() {
-        let regions = homes.regions_of(&query.namespace).into_iter();
-        let regions = regions.filter(|region| query.region.is_none_or(|only| only == *region));
-        let shards: BTreeSet<ShardId> = regions
-            .flat_map(|region: RegionId| {
-                (0..Slot::COUNT).filter_map(move |slot| homes.shard_in(map, region, Slot(slot)))
-            })
-            .collect();
-        by_shard.extend(shards.into_iter().map(|shard| (shard, Vec::new())));
-    }
-    by_shard
+/// The shards to ask.
+fn shards_of(map: &RouteMap, homes: &Homes, query: &ListQuery) -> BTreeSet<ShardId> {
+    let regions = homes.regions_of(&query.namespace).into_iter();
+    regions
+        .filter(|region| query.region.is_none_or(|only| only == *region))
+        .flat_map(|region: RegionId| {
+            (0..Slot::COUNT).filter_map(move |slot| homes.shard_in(map, region, Slot(slot)))
+        })
+        .collect()
 }
 
 /// Names the region of a shard that does not answer.

@@ -11,9 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clinch_gateway::Backend as _;
 use clinch_shard::stored::{Blob, StoredPage, StoredQuery, to_cbor};
-use clinch_types::{
-    ActorError, ActorId, CallError, CallOp, Homes, RegionId, RouteMap, ShardId, Slot, code, group,
-};
+use clinch_types::{ActorError, ActorId, CallError, CallOp, Homes, RegionId, RouteMap, ShardId, Slot};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -118,10 +116,6 @@ impl NodeBackend {
                         .map_err(|error| unavailable(format!("the answer cannot be decoded: {error}")));
                 }
                 Ok(_) => {}
-                Err(CallError::Failed(error)) if error.is(group::GUARD, code::NOT_SUPPORTED) => {
-                    let message = format!("the owner of shard {shard} runs an earlier release of Clinch");
-                    return Err(ActorError::new(group::GUARD, code::NOT_SUPPORTED, message));
-                }
                 // The call has no effect.
                 Err(CallError::Perhaps { reason }) if op.is_look() => return Err(unavailable(reason)),
                 Err(error) => return Err(error.into_actor_error()),

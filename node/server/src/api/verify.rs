@@ -7,7 +7,7 @@ use std::time::Duration;
 use clinch_gateway::RouteRequest;
 use clinch_raft::kinds;
 use clinch_storage::GroupId;
-use clinch_transport::{Class, RefusalCode, TransportError};
+use clinch_transport::Class;
 use clinch_types::{ActorError, NodeId, ShardId, code, codec, group};
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -140,10 +140,6 @@ async fn ask(node: &NodeBackend, to: NodeId, group: GroupId, question: Question)
         .await
     {
         Ok(bytes) => codec::decode(&bytes).unwrap_or_else(|error| failed(error.to_string())),
-        Err(TransportError::Refused {
-            code: RefusalCode::UnknownKind,
-            ..
-        }) => failed("it runs an earlier release".into()),
         Err(error) => failed(format!("it does not answer: {error}")),
     }
 }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use clinch_membership::detector::{Event, Health};
 use clinch_membership::placement::odd;
 use clinch_membership::{ClusterState, Command, Detector, DetectorConfig, NodeState, Settings};
-use clinch_transport::{Class, RefusalCode, TransportError};
+use clinch_transport::Class;
 use clinch_types::{Incarnation, NodeId, codec};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{BasicNode, ChangeMembers};
@@ -247,16 +247,17 @@ impl Control {
             memory.settled = Some((state.version, given_up));
             return;
         }
-        let question = if state.is_split() {
-            kinds::CAN_SPLIT
-        } else {
-            kinds::CAN_GROW
-        };
         for &node in nodes.iter().filter(|node| **node != self.inner.node) {
             let transport = &self.inner.transport;
-            let asked = transport.call(node, Class::Control, question, Bytes::new(), HEARTBEAT_TTL);
+            let asked = transport.call(
+                node,
+                Class::Control,
+                kinds::CAN_SPLIT,
+                Bytes::new(),
+                HEARTBEAT_TTL,
+            );
             if let Err(error) = asked.await {
-                crate::debug!(%node, %error, "no replicas move yet: a node does not answer, or runs an earlier release");
+                crate::debug!(%node, %error, "no replicas move yet: a node does not answer");
                 return;
             }
         }
@@ -341,15 +342,7 @@ impl Control {
                 Bytes::new(),
                 HEARTBEAT_TTL,
             );
-            match asked.await {
-                Ok(answer) => codec::decode(&answer).ok()?,
-                // An earlier release.
-                Err(TransportError::Refused {
-                    code: RefusalCode::UnknownKind,
-                    ..
-                }) => false,
-                Err(_) => return None,
-            }
+            codec::decode(&asked.await.ok()?).ok()?
         };
         Some(if is_returning {
             NodeState::Joining

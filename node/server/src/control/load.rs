@@ -102,7 +102,7 @@ impl Control {
         }
     }
 
-    /// The loads of the shards that a node owns. Empty if it does not answer or runs an earlier release: nothing moves then.
+    /// The loads of the shards that a node owns. Empty if it does not answer: nothing moves then.
     async fn loads_of(&self, node: NodeId, average: Duration) -> Vec<(ShardId, ShardLoad)> {
         let shares = if node == self.inner.node {
             Ok(self.inner.meters.shares(node, average))

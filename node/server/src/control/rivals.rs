@@ -12,7 +12,6 @@ use bytes::Bytes;
 use clinch_membership::{ClusterState, DEFAULT_NAMESPACE};
 use clinch_raft::{Belonging, Claim, Claimant, RaftDispatcher, kinds};
 use clinch_storage::SUPERSEDED;
-use clinch_transport::{RefusalCode, TransportError};
 use clinch_types::{Clock, NodeId, WallMs, codec, planted};
 use tokio::time::Instant;
 
@@ -149,15 +148,8 @@ impl Rivals {
         let members = state.nodes.values().filter(|node| !node.state.is_gone());
         let members = members.filter(|node| node.id != self.control.inner.node && is_due(node.id));
         let asked = members.map(|node| async move {
-            let belonging = match self.control.forward(node.id, kinds::CLAIM, body.clone()).await {
-                Ok(answer) => codec::decode(&answer).ok()?,
-                // An earlier release cannot say it.
-                Err(TransportError::Refused {
-                    code: RefusalCode::UnknownKind,
-                    ..
-                }) => Belonging::Same,
-                Err(_) => return None,
-            };
+            let answer = self.control.forward(node.id, kinds::CLAIM, body.clone()).await;
+            let belonging: Belonging = codec::decode(&answer.ok()?).ok()?;
             if belonging == Belonging::Other {
                 self.is_seen.store(true, Ordering::Relaxed);
             }

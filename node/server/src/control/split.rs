@@ -111,7 +111,7 @@ impl Control {
         None
     }
 
-    /// The bytes of a shard, without reading it. Nodes of earlier releases name none.
+    /// The bytes of a shard, without reading it.
     async fn ask_for_stored(&self, state: &ClusterState, shard: ShardId) -> u64 {
         let replicas = state.shards.get(&shard).into_iter().flat_map(|at| &at.actual);
         let answers = replicas.map(async |&node| {
@@ -149,7 +149,7 @@ impl Control {
         }
     }
 
-    /// The sizes of all shards that their owners have counted. Nodes of earlier releases count none.
+    /// The sizes of all shards that their owners have counted.
     async fn ask_for_sizes(&self, state: &ClusterState, limit: u64) -> BTreeMap<ShardId, ShardSize> {
         let nodes = state.nodes.values().filter(|node| node.state.is_reachable());
         let answers = nodes.map(async |node| {

@@ -23,8 +23,7 @@ use clinch_shard::{Changes, CopyPart, DiscardStep, RemoteCaller, ReplyTo, Switch
 use clinch_storage::GroupId;
 use clinch_transport::{Inbound, Responder};
 use clinch_types::{
-    CallError, CallRequest, CallResponse, Epoch, ListReply, ListRequest, NodeId, ShardId, Target, ViewReply,
-    wire,
+    CallError, CallRequest, CallResponse, Epoch, ListRequest, NodeId, ShardId, Target, ViewReply, wire,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -110,8 +109,6 @@ pub(crate) type Stored = oneshot::Sender<Result<Box<dyn std::any::Any + Send>, c
 /// The receiver of a listing.
 pub(crate) enum ListTo {
     Remote(Inbound),
-    /// A node or client of an earlier release, which does not know the status of actors.
-    Plain(Inbound),
     Local(oneshot::Sender<Result<ViewReply, CallError>>),
 }
 
@@ -119,7 +116,6 @@ impl ListTo {
     pub(crate) fn send(self, result: Result<ViewReply, CallError>) {
         match self {
             Self::Remote(inbound) => respond(inbound, &result),
-            Self::Plain(inbound) => respond(inbound, &result.map(ListReply::from)),
             Self::Local(sender) => drop(sender.send(result)),
         }
     }

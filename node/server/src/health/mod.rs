@@ -21,7 +21,7 @@ use bytes::Bytes;
 use clinch_membership::ClusterState;
 use clinch_raft::{GroupParts, Heard, RaftDispatcher, kinds};
 use clinch_storage::{DiskCondition, GroupId, Space, Storage, Verification};
-use clinch_transport::{Class, Inbound, RefusalCode, Transport, TransportError};
+use clinch_transport::{Class, Inbound, Transport};
 use clinch_types::{Clock as _, ClusterId, NodeId};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -337,31 +337,21 @@ impl Health {
     ) {
         let body = Bytes::copy_from_slice(&cluster.0.to_le_bytes());
         let asked = self.clock.uptime();
-        let mut report: Option<Report> = match transport
-            .call(node, Class::Control, kinds::HEALTH, body, timeout)
-            .await
-        {
-            Ok(bytes) => serde_json::from_slice(&bytes).ok(),
-            Err(TransportError::Refused {
-                code: RefusalCode::UnknownKind,
-                ..
-            }) => None,
-            Err(_) => {
-                self.peers.lock().failed.insert(node);
-                return;
-            }
+        let answer = transport.call(node, Class::Control, kinds::HEALTH, body, timeout);
+        let Ok(Ok(mut report)) = answer.await.map(|bytes| serde_json::from_slice::<Report>(&bytes)) else {
+            self.peers.lock().failed.insert(node);
+            return;
         };
         self.peers.lock().failed.remove(&node);
         let took = self.clock.uptime() - asked;
         let offset = |wall: i64| wall.saturating_sub(asked + took / 2);
         // This process may have been paused meanwhile.
-        let timely = report.as_ref().filter(|_| took <= ROUND.as_millis() as i64);
-        let clock = timely.map(|report| Sample {
+        let clock = (took <= ROUND.as_millis() as i64).then(|| Sample {
             system: offset(report.system_ms),
             agreed: report.agreed_ms.map(offset),
             has_gone_back: report.has_gone_back,
         });
-        if let Some(start) = report.as_mut().and_then(|report| report.your_start.take()) {
+        if let Some(start) = report.your_start.take() {
             self.reported_start.send_if_modified(|known| {
                 let is_later = known
                     .as_ref()
@@ -373,7 +363,7 @@ impl Health {
             });
         }
         let is_near = self.peers.lock().near.contains(&node);
-        if let Some(report) = report.as_mut().filter(|_| is_near) {
+        if is_near {
             self.freshness.learn(report.standing);
             self.usage.learn(std::mem::take(&mut report.usage));
             self.is_a_peer_full.fetch_or(report.is_full, Ordering::Relaxed);
@@ -394,8 +384,7 @@ impl Health {
     fn compare_clocks(&self, is_complete: bool) {
         let peers = self.peers.lock();
         let samples: Vec<Sample> = peers.reached().filter_map(|(_, answer)| answer.clock).collect();
-        let has_earlier_release = peers.reached().any(|(_, answer)| answer.report.is_none());
-        if peers.near.is_empty() || is_complete && samples.is_empty() && has_earlier_release {
+        if peers.near.is_empty() {
             return self.clock.trust();
         }
         self.clock.compare(&samples, peers.near.len() + 1, is_complete);
@@ -429,9 +418,7 @@ impl Health {
             ));
         }
         let mut peers = self.peers.lock();
-        let is_a_peer_full = peers
-            .reached()
-            .any(|(_, answer)| answer.report.as_ref().is_some_and(|report| report.is_full));
+        let is_a_peer_full = peers.reached().any(|(_, answer)| answer.report.is_full);
         self.is_a_peer_full.store(is_a_peer_full, Ordering::Relaxed);
         if !self.clock.uncertainty().is_zero() {
             found.push(Problem::clocks_undecided(me, self.clock.uncertainty()));

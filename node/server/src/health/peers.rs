@@ -64,10 +64,10 @@ impl Start {
     }
 }
 
-/// The last answer of a node. One of an earlier release has neither a report nor a clock.
+/// The last answer of a node.
 pub(super) struct Answer {
     pub(super) at: Instant,
-    pub(super) report: Option<Report>,
+    pub(super) report: Report,
     pub(super) clock: Option<Sample>,
 }
 
@@ -91,7 +91,7 @@ impl Peers {
     }
 
     pub(super) fn report(&self, node: NodeId) -> Option<&Report> {
-        self.answer(node)?.report.as_ref()
+        Some(&self.answer(node)?.report)
     }
 
     /// The nodes of this region that answer.
@@ -103,7 +103,7 @@ impl Peers {
 
     /// How many of them report that they reach a node, and how many that they do not.
     fn reaching(&self, node: NodeId) -> (usize, usize) {
-        let reports = || self.reached().filter_map(|(_, answer)| answer.report.as_ref());
+        let reports = || self.reached().map(|(_, answer)| &answer.report);
         let reaching = reports().filter(|report| report.reaches.contains(&node)).count();
         (reaching, reports().count() - reaching)
     }

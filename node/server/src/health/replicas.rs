@@ -130,10 +130,8 @@ impl Health {
                 .answer(node)
                 .filter(|answer| answer.at.elapsed() < ROUND * 3 / 2);
             let answer = answer.ok_or_else(|| format!("node {node} does not answer"))?;
-            let report = answer.report.as_ref();
-            report.map_or((None, None), |report| {
-                (report.behind.map(GroupId), report.applying.map(GroupId))
-            })
+            let report = &answer.report;
+            (report.behind.map(GroupId), report.applying.map(GroupId))
         };
         // The next node to stop would hand it shards.
         if let (None, Some(group)) = (behind, applying) {

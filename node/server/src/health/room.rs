@@ -47,13 +47,7 @@ impl ShardRoom {
         };
         let is_full = |node: NodeId| match node == health.me {
             true => Some(health.is_full()),
-            false => Some(
-                peers
-                    .answer(node)?
-                    .report
-                    .as_ref()
-                    .is_some_and(|report| report.is_full),
-            ),
+            false => Some(peers.report(node)?.is_full),
         };
         let with_room = replicas
             .iter()

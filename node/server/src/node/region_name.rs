@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use bytes::Bytes;
 use clinch_seams::Tasks;
 use clinch_storage::Storage;
-use clinch_transport::{Class, RefusalCode, RefuseAll, Transport, TransportConfig, TransportError};
+use clinch_transport::{Class, RefuseAll, Transport, TransportConfig};
 use clinch_types::{Homes, RegionId, RouteMap, codec, kind};
 
 use super::certificates;
@@ -126,12 +126,6 @@ async fn ask_seeds(name: &str, seeds: &[String], transport: &Transport) -> anyho
                 Ok((_, answer)) => {
                     let (_, homes): (RouteMap, Homes) = codec::decode(&answer)?;
                     return Ok(homes);
-                }
-                Err(TransportError::Refused {
-                    code: RefusalCode::UnknownKind,
-                    ..
-                }) => {
-                    bail!("region = {name:?}: the cluster at {seed} runs an earlier release, give the number")
                 }
                 Err(error) => error.to_string(),
             };

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_membership::ClusterState;
-use clinch_transport::{Class, RefusalCode, Transport, TransportError};
+use clinch_transport::{Class, Transport, TransportError};
 use clinch_types::{Incarnation, NodeId, ShardId, codec};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
@@ -113,8 +113,7 @@ impl Shutdown {
                     .await;
                 let stays = match answer {
                     Ok(answer) => Some(codec::decode::<bool>(&answer).is_ok_and(|leaves| !leaves)),
-                    // A node of an earlier release does not know this message: assume that it stays.
-                    Err(TransportError::Refused { code, .. }) => Some(code == RefusalCode::UnknownKind),
+                    Err(TransportError::Refused { .. }) => Some(false),
                     Err(_) => None,
                 };
                 (other.id, stays)

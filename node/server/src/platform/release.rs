@@ -25,12 +25,4 @@ impl Release {
             commit: (commit != "unknown").then(|| commit.to_owned()),
         }
     }
-
-    /// The release of a node that does not know the request. The first three releases share one version.
-    pub(crate) fn early() -> Self {
-        Self {
-            version: "0.1.0".to_owned(),
-            commit: None,
-        }
-    }
 }

@@ -362,11 +362,11 @@ impl Dispatcher {
         }
     }
 
-    fn list_from_network(&self, inbound: Inbound, to: impl FnOnce(Inbound) -> ListTo) {
+    fn list_from_network(&self, inbound: Inbound) {
         match codec::decode::<ListRequest>(&inbound.body) {
             Ok(request) => match self.shard(request.shard) {
-                Some(handle) => handle.list(request, to(inbound)),
-                None => to(inbound).send(Err(self.moved(request.shard))),
+                Some(handle) => handle.list(request, ListTo::Remote(inbound)),
+                None => ListTo::Remote(inbound).send(Err(self.moved(request.shard))),
             },
             Err(error) => inbound.refuse(Refusal::new(
                 RefusalCode::Invalid,
@@ -404,11 +404,9 @@ impl Handler for Dispatcher {
         }
         self.note_member(&inbound);
         match inbound.kind {
-            // Requests for a status have a kind of their own, so that earlier releases refuse them as unknown.
             kind::CALL | kind::LOOK => self.call_from_network(inbound, Arrival::Plain),
             kind::AIMED => self.call_from_network(inbound, Arrival::Aimed),
-            kind::LIST => self.list_from_network(inbound, ListTo::Plain),
-            kind::VIEWS => self.list_from_network(inbound, ListTo::Remote),
+            kind::VIEWS => self.list_from_network(inbound),
             kind::ROUTES => match self.parts.load().router.as_ref().map(Router::routes) {
                 Some(routes) => respond(inbound, &*routes),
                 None => refuse_while_starting(inbound),
@@ -422,7 +420,7 @@ impl Handler for Dispatcher {
                 None => refuse_while_starting(inbound),
             },
             kind::HOME => regions::share_home(self.parts.load().router.as_ref(), inbound),
-            kinds::COPY | kinds::COPY_AGES | kinds::LOST | kinds::DISCARD | kinds::SWITCH | kinds::BACKUP => {
+            kinds::COPY_AGES | kinds::DISCARD | kinds::SWITCH | kinds::BACKUP => {
                 match self.service(inbound.kind) {
                     Some(service) => service.request(inbound),
                     None => refuse_while_starting(inbound),

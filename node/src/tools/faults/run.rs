@@ -348,7 +348,6 @@ impl Run<'_> {
 
     async fn has_waiting_sends(&self) -> bool {
         let mut cursor = String::new();
-        // Earlier releases lack the route.
         while let Ok(page) = self
             .site
             .ask(

@@ -35,7 +35,7 @@ async fn still_serves(cluster: &TestCluster) {
 async fn garbage_from_a_client_is_refused_with_a_reason() {
     let cluster = TestCluster::start(1, registry()).await;
     let (client, to) = (RawClient::new(&cluster), cluster.node(0).address());
-    for kind in [0, 4, 31, 44, 46, 99, 255] {
+    for kind in [0, 2, 4, 31, 44, 46, 99, 255] {
         let (code, message) = refusal(client.ask(to, kind, "x").await);
         assert_eq!(code, RefusalCode::UnknownKind, "kind {kind}");
         assert!(message.contains(&kind.to_string()), "{message}");
@@ -70,7 +70,7 @@ async fn garbage_from_a_client_is_refused_with_a_reason() {
             .contains("unknown format 9")
     );
     assert_eq!(
-        refusal(client.ask(to, kind::LIST, vec![1, 2, 3]).await).0,
+        refusal(client.ask(to, kind::VIEWS, vec![1, 2, 3]).await).0,
         RefusalCode::Invalid
     );
     let too_large = client
@@ -225,10 +225,10 @@ async fn calls_beyond_the_limits_are_refused_by_the_owner_itself() {
         limit: u32::MAX,
     };
     let answer = client
-        .ask(to, kind::LIST, codec::encode(&page).unwrap())
+        .ask(to, kind::VIEWS, codec::encode(&page).unwrap())
         .await
         .unwrap();
-    let answer = codec::decode::<Result<clinch_types::ListReply, clinch_types::CallError>>(&answer).unwrap();
+    let answer = codec::decode::<Result<clinch_types::ViewReply, clinch_types::CallError>>(&answer).unwrap();
     assert!(answer.is_err(), "there is no such shard");
     assert_eq!(runs("limits"), 0);
     still_serves(&cluster).await;

@@ -4,17 +4,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::common::{HttpRequest, PATIENCE, RawClient, TestCluster, eventually, fetch, gate};
+use crate::common::{HttpRequest, RawClient, TestCluster, eventually, fetch, gate};
 use clinch::prelude::*;
 use clinch_client::{RoutedCall, Router, RouterConfig};
 use clinch_transport::{
     CertBundle, Handler, Inbound, InboundStream, PeerId, Refusal, RefusalCode, Transport, TransportConfig,
     UdpSockets,
 };
-use clinch_types::{
-    ActorInfo, ActorStatus, CallError, CallOp, Key, ListReply, ListRequest, NodeId, NodeRoute, RouteMap,
-    SessionId, ShardId, ShardRoute, Slot, Target, codec, kind,
-};
+use clinch_types::{CallOp, Key, NodeId, NodeRoute, RouteMap, SessionId, ShardId, ShardRoute, Slot, Target};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -303,81 +300,30 @@ async fn an_actor_whose_run_hook_failed_backs_off_and_serves() {
     assert_eq!(actor.get("crash"), None, "{actor}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_client_of_an_earlier_release_lists_actors_as_it_always_did() {
-    let cluster = TestCluster::start(1, registry()).await;
-    let moody = cluster.node(0).cluster().get::<Moody>("ida");
-    let id = moody.resolve().await.unwrap();
-    let routes = cluster.node(0).cluster().router().routes();
-    let shard = routes.shard_of(id.slot()).unwrap();
-    let request = ListRequest {
-        shard,
-        namespace: "default".into(),
-        name: Some("moody".into()),
-        ids: Vec::new(),
-        after: None,
-        limit: 10,
-    };
-    let client = RawClient::new(&cluster);
-    let body = codec::encode(&request).unwrap();
-    let answer = client
-        .ask(cluster.node(0).address(), kind::LIST, body)
-        .await
-        .unwrap();
-    let listed = codec::decode::<Result<ListReply, CallError>>(&answer)
-        .unwrap()
-        .unwrap();
-    let seen: Vec<_> = listed
-        .actors
-        .iter()
-        .map(|actor| (actor.id, actor.awake))
-        .collect();
-    assert_eq!(seen, [(id, true)]);
-}
+/// A node that knows no request.
+struct Ignorant;
 
-/// A node of an earlier release: it lists one actor, and does not support `Look`.
-struct Earlier(ListReply);
-
-impl Handler for Earlier {
+impl Handler for Ignorant {
     fn request(&self, inbound: Inbound) {
-        match inbound.kind {
-            kind::LIST => {
-                let answer = Ok::<_, CallError>(self.0.clone());
-                inbound.respond(codec::encode(&answer).expect("a small answer").into());
-            }
-            other => {
-                let text = format!("no service for kind {other}");
-                inbound.refuse(Refusal::new(RefusalCode::UnknownKind, text));
-            }
-        }
+        inbound.refuse(Refusal::new(RefusalCode::UnknownKind, "no such service"));
     }
 
     fn stream(&self, _: InboundStream) {}
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_owner_of_an_earlier_release_is_asked_in_words_it_knows() {
+async fn request_that_the_owner_does_not_know_fails_at_once() {
     let cluster = TestCluster::prepare(1, registry());
     let (node, address) = (NodeId(1), cluster.configs[0].listen);
-    let info = |number: u128, awake| ActorInfo {
-        id: clinch_types::ActorId::new(Default::default(), Slot(0), number),
-        namespace: "default".into(),
-        name: "moody".into(),
-        key: Key::new([number.to_string()]).unwrap(),
-        region: Default::default(),
-        created: Default::default(),
-        awake,
-    };
-    let actors = vec![info(1, true), info(2, false)];
-    let id = actors[0].id;
+    let id = clinch_types::ActorId::new(Default::default(), Slot(0), 1);
     let stop = CancellationToken::new();
     let identity = CertBundle::load(&cluster.certs(), &PeerId::Node(node)).unwrap();
-    let _earlier = Transport::start(
+    let _owner = Transport::start(
         TransportConfig::default(),
         identity,
         Arc::new(UdpSockets::default()),
         Some(address),
-        Arc::new(Earlier(ListReply { actors, next: None })),
+        Arc::new(Ignorant),
         TaskTracker::new(),
         stop.clone(),
     )
@@ -413,21 +359,6 @@ async fn an_owner_of_an_earlier_release_is_asked_in_words_it_knows() {
         )]),
     });
 
-    let request = ListRequest {
-        shard,
-        namespace: "default".into(),
-        name: None,
-        ids: Vec::new(),
-        after: None,
-        limit: 10,
-    };
-    let listed = router.list(request, PATIENCE).await.unwrap();
-    let told: Vec<_> = listed.actors.iter().map(|view| view.status.clone()).collect();
-    assert_eq!(
-        told,
-        [ActorStatus::Running, ActorStatus::Sleeping],
-        "the information that the earlier release has"
-    );
     // The call fails immediately, without retries until its timeout.
     let looked = router.call(RoutedCall::new(Target::Id(id), CallOp::Look));
     let error = looked.await.unwrap_err().into_actor_error();

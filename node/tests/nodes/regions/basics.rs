@@ -195,7 +195,7 @@ async fn a_region_gets_shards_under_load_and_its_actors_are_called_from_everywhe
     let seeds = vec![world.cluster.node(0).address().to_string()];
     let client = Client::connect(ClientConfig::new(identity, seeds)).await.unwrap();
     assert_eq!(increment(&client.cluster().in_namespace("shop"), "a").await, 4);
-    // A client of an earlier release sends every call to the first region. A node carries it, with its id.
+    // A client that knows no regions yet sends every call to the first region. A node carries it, with its id.
     let raw = RawClient::new(&world.cluster);
     let key = clinch_types::Key::new(["a"]).unwrap();
     let target = Target::Key {

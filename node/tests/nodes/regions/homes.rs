@@ -159,7 +159,7 @@ async fn a_caller_chooses_the_region_of_a_new_actor() {
         increment(client.cluster(), &key).await;
         assert_eq!(home(&eu, &key).await, expected, "{key}");
     }
-    // A program of an earlier release asks the first region. A node there carries its calls.
+    // A program that knows no regions yet asks the first region. A node there carries its calls.
     increment(&us, "old").await;
     let raw = RawClient::new(&world.cluster);
     let request = RequestId {

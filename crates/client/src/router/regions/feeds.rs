@@ -28,7 +28,7 @@ use crate::router::failure::{Attempt, Failure};
 
 /// How long a feed waits for a connection to its node.
 const OPEN_MAX: Duration = Duration::from_secs(5);
-/// How long polls do without a feed after a node has refused one.
+/// How long polls do without a feed after there was no room for one.
 const REFUSED_MAX: Duration = Duration::from_secs(60);
 
 type Answer = Result<CallReply, CallError>;
@@ -40,8 +40,8 @@ pub(crate) struct Feeds(Arc<Mutex<Table>>);
 #[derive(Default)]
 struct Table {
     feeds: BTreeMap<NodeId, Feed>,
-    /// When nodes refused a feed, because their release does not know them. It counts until the node connects again, because its program may
-    /// then be another one, and at most for [`REFUSED_MAX`].
+    /// When the connections to nodes had no stream left for a feed. It counts until the node connects again, and at most for
+    /// [`REFUSED_MAX`].
     refused: BTreeMap<NodeId, Instant>,
     /// The number of the last attempt to follow a connection.
     attempts: u64,
@@ -55,8 +55,6 @@ struct Feed {
     polls: BTreeMap<ConnId, Bytes>,
     /// Fires when there is a poll to send, or no connection left.
     changed: Arc<Notify>,
-    /// Whether the node has sent anything.
-    is_heard: bool,
 }
 
 /// A connection whose items come from a feed.
@@ -83,9 +81,9 @@ pub(crate) struct FarPoll {
 enum End {
     /// It has no connection left, and is removed.
     Unused,
-    /// The node has ended the exchange, or the link is lost.
-    Broken(String),
-    /// The exchange could not begin, or the node shows no sign of life.
+    /// The connection has no stream left for it. Then polls do without a feed.
+    NoRoom,
+    /// The exchange could not begin or has ended, or the node shows no sign of life.
     Lost(String),
 }
 
@@ -102,7 +100,7 @@ impl Router {
         Some(FarPoll { conn, seen, body })
     }
 
-    /// Waits for items in the feed of a node. `None` if the node does not know feeds.
+    /// Waits for items in the feed of a node. `None` if there is no room for a feed.
     pub(crate) async fn poll_feed(&self, node: NodeId, poll: FarPoll, deadline: Instant) -> Option<Attempt> {
         let answer = self.inner.feeds.poll(&self.inner.transport, node, poll);
         Some(match tokio::time::timeout_at(deadline, answer).await {
@@ -157,7 +155,6 @@ impl Feeds {
 
 impl Feed {
     fn receive(&mut self, frame: &FeedFrame) {
-        self.is_heard = true;
         let followed = self.followed.get_mut(&frame.conn);
         let Some(followed) = followed.filter(|followed| followed.attempt == frame.attempt) else {
             return;
@@ -240,26 +237,25 @@ async fn run(table: Arc<Mutex<Table>>, transport: Transport, node: NodeId, chang
             let (out, input) = exchange.split();
             tokio::select! {
                 biased;
-                reason = receive(&table, node, input) => End::Broken(reason),
+                reason = receive(&table, node, input) => End::Lost(reason),
                 end = send_polls(&table, node, &changed, out) => end,
                 () = silence => End::Lost("no sign of life".into()),
             }
         }
-        // Then polls do without a feed.
-        Err(TransportError::Overloaded { what, .. }) => End::Broken(what.into()),
+        Err(TransportError::Overloaded { .. }) => End::NoRoom,
         Err(error) => End::Lost(error.to_string()),
     };
-    let (reason, is_broken) = match end {
-        End::Unused => return,
-        End::Broken(reason) => (reason, true),
-        End::Lost(reason) => (reason, false),
-    };
-    let mut table = table.lock();
-    let is_heard = table.feeds.remove(&node).is_some_and(|feed| feed.is_heard);
-    tracing::debug!(%node, reason, is_heard, "a feed of events has ended");
-    // If the link is lost instead, this ends with the next one.
-    if is_broken && !is_heard {
-        table.refused.insert(node, Instant::now());
+    match end {
+        End::Unused => {}
+        End::NoRoom => {
+            let mut table = table.lock();
+            table.feeds.remove(&node);
+            table.refused.insert(node, Instant::now());
+        }
+        End::Lost(reason) => {
+            table.lock().feeds.remove(&node);
+            tracing::debug!(%node, reason, "a feed of events has ended");
+        }
     }
 }
 
@@ -305,7 +301,7 @@ async fn send_polls(table: &Mutex<Table>, node: NodeId, changed: &Notify, mut ou
         }
         let polls: Vec<Bytes> = polls.into_values().collect();
         if let Err(error) = out.write(polls.concat().into()).await {
-            return End::Broken(error.reason);
+            return End::Lost(error.reason);
         }
     }
 }
@@ -313,7 +309,6 @@ async fn send_polls(table: &Mutex<Table>, node: NodeId, changed: &Notify, mut ou
 #[cfg(test)]
 mod tests {
     use std::net::Ipv4Addr;
-    use std::sync::atomic::{AtomicUsize, Ordering};
 
     use clinch_transport::{
         ClusterCa, Handler, Inbound, InboundExchange, InboundStream, PeerId, RefuseAll, TransportConfig,
@@ -331,13 +326,10 @@ mod tests {
 
     const OWNER: NodeId = NodeId(1);
 
-    /// An owner of an earlier release: it answers polls, and drops each feed.
-    #[derive(Default)]
-    struct Earlier {
-        feeds: AtomicUsize,
-    }
+    /// An owner that answers polls, and serves no feed.
+    struct Owner;
 
-    impl Handler for Earlier {
+    impl Handler for Owner {
         fn request(&self, inbound: Inbound) {
             let (_, poll): (Option<RegionHint>, CallRequest) = codec::decode(&inbound.body).expect("a poll");
             let (CallOp::Poll { seen, epoch, .. }, Target::Id(actor)) = (poll.op, poll.target) else {
@@ -359,9 +351,7 @@ mod tests {
 
         fn stream(&self, _: InboundStream) {}
 
-        fn exchange(&self, _: InboundExchange) {
-            self.feeds.fetch_add(1, Ordering::Relaxed);
-        }
+        fn exchange(&self, _: InboundExchange) {}
     }
 
     /// A cluster with two regions. The owner of all shards in the first one has this address.
@@ -392,22 +382,39 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_owner_that_refuses_feeds_is_polled() {
+    async fn owner_is_polled_if_its_connection_has_no_room_for_a_feed() {
         let ca = ClusterCa::generate("test", WallMs(1_700_000_000_000)).expect("an authority");
-        let (owner, stop) = (Arc::new(Earlier::default()), CancellationToken::new());
+        let (owner, stop) = (Arc::new(Owner), CancellationToken::new());
         let start = |identity, bind, handler: Arc<dyn Handler>| {
-            let (config, sockets) = (TransportConfig::default(), Arc::new(UdpSockets::default()));
+            let config = TransportConfig {
+                exchanges_max: 4,
+                ..TransportConfig::default()
+            };
+            let sockets = Arc::new(UdpSockets::default());
             let (tracker, stop) = (TaskTracker::new(), stop.clone());
             Transport::start(config, identity, sockets, bind, handler, tracker, stop).expect("a socket")
         };
         let node = ca.issue_node(OWNER, &[]).expect("a certificate");
-        let far = start(node, Some((Ipv4Addr::LOCALHOST, 0).into()), owner.clone());
+        let far = start(node, Some((Ipv4Addr::LOCALHOST, 0).into()), owner);
         let client = ca.issue_client("test").expect("a certificate");
         assert_eq!(*client.peer(), PeerId::Client("test".into()));
         let transport = start(client, None, Arc::new(RefuseAll));
-        let router = Router::new(RouterConfig::default(), transport, SessionId(1), None, Vec::new());
+        let router = Router::new(
+            RouterConfig::default(),
+            transport.clone(),
+            SessionId(1),
+            None,
+            Vec::new(),
+        );
         let (routes, homes) = maps(far.local_addr().expect("an address").to_string());
         router.set_maps(routes, homes);
+        let mut open = Vec::new();
+        while let Ok(exchange) = transport
+            .exchange(OWNER, kind::FEED, Bytes::new(), OPEN_MAX)
+            .await
+        {
+            open.push(exchange);
+        }
         let actor = ActorId::new(RegionId(0), Slot(3), 9);
         for seen in 4..6 {
             let (conn, epoch) = (ConnId(7), Epoch(1));
@@ -416,11 +423,6 @@ mod tests {
             let polled: Polled = codec::decode(&reply.output).expect("items");
             assert_eq!(polled.items[0].0, seen + 1);
         }
-        assert_eq!(
-            owner.feeds.load(Ordering::Relaxed),
-            1,
-            "the second poll does not ask again"
-        );
         stop.cancel();
     }
 }

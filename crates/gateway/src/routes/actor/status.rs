@@ -1,7 +1,7 @@
 //! The status of an actor, and `/health` and `/metadata` of an actor.
 
 use axum::response::Response;
-use clinch_types::{ActorInfo, ActorLook, ActorStatus, ActorWarning, CallOp, Target, codec, group};
+use clinch_types::{ActorLook, ActorStatus, ActorWarning, CallOp, Target, codec, group};
 use http::Method;
 use http::request::Parts;
 use serde::Serialize;
@@ -34,8 +34,7 @@ pub(crate) async fn answer(
     })))
 }
 
-/// Reads the status of an actor without waking it; `actor.not_found` when it does not exist. An owner of an earlier
-/// release cannot do that: it resolves the actor instead, which wakes it.
+/// Reads the status of an actor without waking it; `actor.not_found` when it does not exist.
 pub(crate) async fn status_of(
     gateway: &Gateway,
     target: Target,
@@ -44,17 +43,7 @@ pub(crate) async fn status_of(
     let timeout = gateway.config.call_timeout();
     let mut call = GatewayCall::resolve(target, token, timeout);
     call.request.op = CallOp::Look;
-    let reply = call::send(gateway, call.clone()).await;
-    if reply.as_ref().is_err_and(HttpError::is_not_supported) {
-        call.request.op = CallOp::Resolve;
-        if let Target::Key { create, .. } = &mut call.request.target {
-            *create = None;
-        }
-        let info: ActorInfo = decoded(&call::send(gateway, call).await?.output)?;
-        let (view, warnings) = (info.into(), Vec::new());
-        return Ok(ActorLook { view, warnings });
-    }
-    decoded(&reply?.output)
+    decoded(&call::send(gateway, call).await?.output)
 }
 
 /// Decodes a reply of an owner in the cluster's own format.

@@ -278,28 +278,20 @@ impl Inspected<'_> {
             Err(error) if error.error().is(group::ACTOR, code::NOT_FOUND) => None,
             Err(error) => return Err(error),
         };
-        let (status, all) = match self.output_of(CallOp::Inspect).await {
-            Ok(all) => match before {
-                Some(status) if status.view.info.awake => (status, all),
-                // The attempt to wake it may have failed, or have found something to warn of.
-                Some(mut status) => {
-                    let after = self.status().await?;
-                    status.warnings = after.warnings;
-                    if matches!(after.view.status, ActorStatus::Crashed(_) | ActorStatus::Starting) {
-                        status.view = after.view;
-                    }
-                    (status, all)
+        let all = self.output_of(CallOp::Inspect).await?;
+        let status = match before {
+            Some(status) if status.view.info.awake => status,
+            // The attempt to wake it may have failed, or have found something to warn of.
+            Some(mut status) => {
+                let after = self.status().await?;
+                status.warnings = after.warnings;
+                if matches!(after.view.status, ActorStatus::Crashed(_) | ActorStatus::Starting) {
+                    status.view = after.view;
                 }
-                // The call has created the actor, because its target says so.
-                None => (self.status().await?, all),
-            },
-            // An owner of an earlier release does not show an actor that crashes when it wakes.
-            Err(error) => match self.status().await {
-                Ok(status) if matches!(status.view.status, ActorStatus::Crashed(_)) => {
-                    (status, vec![EMPTY_MAP])
-                }
-                _ => return Err(error),
-            },
+                status
+            }
+            // The call has created the actor, because its target says so.
+            None => self.status().await?,
         };
         let rpcs = self.gateway.backend.actions(&status.view.info.name);
         let queue = cbor::field(&all, "queue").map_err(broken_output)?;

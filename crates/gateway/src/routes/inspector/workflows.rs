@@ -72,14 +72,7 @@ pub(super) async fn command(actor: &Inspected<'_>, command: &str, body: Body) ->
     let output = match command {
         "restart" => send("retry").await,
         "retry" => match send("resume").await {
-            // An owner of an earlier release does not know the command, nor that a paused actor takes it.
-            Err(error)
-                if error.error().is("workflow", "cannot_resume")
-                    || error.error().is(group::ACTOR, code::INVALID_REQUEST)
-                    || error.error().is(group::ACTOR, code::PAUSED) =>
-            {
-                send("retry").await
-            }
+            Err(error) if error.error().is("workflow", "cannot_resume") => send("retry").await,
             output => output,
         },
         command => send(command).await,

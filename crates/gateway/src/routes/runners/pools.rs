@@ -108,7 +108,7 @@ fn with_eviction(mut pool: Value, eviction: Option<&Eviction>) -> Value {
     pool
 }
 
-/// That pace in the body of a request. Release 0.1.1 accepted any values, so wrong ones are left out.
+/// That pace in the body of a request. Wrong values are left out.
 fn eviction_in(body: &Value) -> Eviction {
     let settings = body["datacenters"]
         .as_object()

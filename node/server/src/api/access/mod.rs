@@ -126,7 +126,7 @@ impl NodeBackend {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// `None` if the node does not answer, or runs an earlier release.
+    /// `None` if the node does not answer.
     async fn ask<T: Decode<()>>(
         &self,
         node: NodeId,

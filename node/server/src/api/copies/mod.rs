@@ -114,7 +114,7 @@ impl NodeBackend {
         Ok(json!(CopyStatus {
             namespace: name.clone(),
             wanted: place(to),
-            copies: Some(copies.collect()),
+            copies: copies.collect(),
             parts: parts.collect()
         }))
     }

@@ -190,8 +190,6 @@ pub(super) async fn pause(node: &NodeBackend, actor: ActorInfo) -> Result<Value,
                     present: Present::Edit,
                 }))
                 .await?;
-            // Without a hold this does nothing. An earlier release refuses it, before the hold has closed the actor's sockets.
-            session.ask(Step::PauseHeld(0)).await?;
             let (hold, ()) = session.hold(async { Ok(()) }).await?;
             ensure!(
                 session.ask(Step::PauseHeld(hold)).await? == Reply::Ready,

@@ -31,7 +31,7 @@ pub struct ListedActor {
     pub key: String,
     pub datacenter: String,
     pub create_ts: Option<u64>,
-    pub status: Option<String>,
+    pub status: String,
     pub crash: Option<ListedCrash>,
 }
 
@@ -160,7 +160,7 @@ pub struct Probe {
     pub version: String,
     /// Why the node is not ready.
     pub reason: Option<String>,
-    /// The same for programs. Empty before 0.1.2.
+    /// The same for programs.
     pub code: String,
 }
 

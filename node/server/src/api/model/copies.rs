@@ -11,20 +11,9 @@ pub struct CopyStatus {
     pub namespace: String,
     #[serde(flatten)]
     pub wanted: CopyPlace,
-    /// An earlier release names only the wanted one.
-    pub copies: Option<Vec<RegionCopy>>,
-    pub parts: Vec<CopyPart>,
-}
-
-impl CopyStatus {
     /// If the actors of the namespace may live in both regions, each region has a copy of what is in the other one.
-    pub fn all(&self) -> Vec<RegionCopy> {
-        let only = || RegionCopy {
-            place: self.wanted.clone(),
-            ..RegionCopy::default()
-        };
-        self.copies.clone().unwrap_or_else(|| vec![only()])
-    }
+    pub copies: Vec<RegionCopy>,
+    pub parts: Vec<CopyPart>,
 }
 
 /// Where a copy is, and the time until which it has everything.

@@ -1,6 +1,6 @@
 //! The JSON of the administrative routes, as types that the node writes and the commands read.
 //!
-//! Invariant: each type reads the answers of all releases. A missing member gets its default, an unknown member is ignored, and an
+//! Invariant: each type reads the answers of other releases. A missing member gets its default, an unknown member is ignored, and an
 //! unknown state keeps its name. A member is never renamed or removed.
 //! Not here: the answers that the gateway writes with types of its own (`clinch_gateway::model`).
 
@@ -79,11 +79,5 @@ mod tests {
         kept::<RunnerView>(&json!({ "status": "warming" }));
         kept::<NamespaceStatus>(&json!({ "name": "shop", "state": "frozen" }));
         kept::<NamespaceStatus>(&json!({ "name": "shop", "state": "removing", "waitsFor": [3] }));
-    }
-
-    #[test]
-    fn a_copy_of_an_early_release_is_the_only_one() {
-        let copy: CopyStatus = kept(&json!({ "namespace": "shop", "region": "us", "complete": 7 }));
-        assert!(matches!(&copy.all()[..], [only] if only.place.region == "us"));
     }
 }

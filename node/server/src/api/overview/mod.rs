@@ -14,7 +14,7 @@ use clinch_client::Recent;
 use clinch_gateway::{Backend as _, HostedCall, RouteRequest};
 use clinch_raft::kinds;
 use clinch_shard::overview::{EndedCall, bucket_ends_us};
-use clinch_transport::{Class, RefusalCode, TransportError};
+use clinch_transport::Class;
 use clinch_types::{ActorError, ActorId, ActorInfo, NodeId, codec, hosted};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -162,10 +162,6 @@ impl NodeBackend {
             .call(node, Class::Action, kinds::OVERVIEW, request.into(), REPORT_MAX);
         match asked.await {
             Ok(report) => codec::decode(&report).map_err(|_| Missing::EarlierRelease),
-            Err(TransportError::Refused {
-                code: RefusalCode::UnknownKind,
-                ..
-            }) => Err(Missing::EarlierRelease),
             Err(_) => Err(Missing::Silent),
         }
     }

@@ -357,6 +357,8 @@ async fn ask(
         anyhow::Ok(codec::decode(&answer)?)
     };
     asked.await.map_err(|error| {
-        unavailable(format!("node {to} cannot take part in the recovery ({error}): run the command again when it runs, with release 0.1.2 or later"))
+        unavailable(format!(
+            "node {to} cannot take part in the recovery ({error}): run the command again when it runs"
+        ))
     })
 }

@@ -1,4 +1,4 @@
-//! Asks all nodes for their actors that cannot wake, are paused, fail or are stuck. A node that is late, or of an earlier release, adds none.
+//! Asks all nodes for their actors that cannot wake, are paused, fail or are stuck. A node that is late adds none.
 
 use std::iter::Sum;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! What an operator should know about a cluster, as sentences: what is under way, what is missing, and the remedy.
 //!
-//! The input is the response of `GET /cluster`. A node of an earlier release leaves fields out, and then there are fewer notes.
+//! The input is the response of `GET /cluster`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

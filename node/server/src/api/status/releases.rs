@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_membership::{ClusterState, NodeRecord, NodeState};
 use clinch_raft::kinds;
-use clinch_transport::{Class, RefusalCode, Transport, TransportError};
+use clinch_transport::{Class, Transport};
 use clinch_types::{Incarnation, NodeId, codec};
 use parking_lot::Mutex;
 
@@ -48,15 +48,7 @@ impl Releases {
 
     async fn ask(&self, node: &NodeRecord, transport: &Transport) {
         let asked = transport.call(node.id, Class::Control, kinds::RELEASE, Bytes::new(), ANSWER_MAX);
-        let release = match asked.await {
-            Ok(answer) => codec::decode(&answer).ok(),
-            Err(TransportError::Refused {
-                code: RefusalCode::UnknownKind,
-                ..
-            }) => Some(Release::early()),
-            Err(_) => None,
-        };
-        if let Some(release) = release {
+        if let Ok(Ok(release)) = asked.await.map(|answer| codec::decode(&answer)) {
             self.known.lock().insert(node.id, (node.incarnation, release));
         }
     }

@@ -19,7 +19,7 @@ use clinch_backup::protocol::{self, Fill, Position, Read};
 use clinch_backup::rows;
 use clinch_raft::{Group, kinds};
 use clinch_storage::Storage;
-use clinch_transport::{Class, InStream, Inbound, InboundExchange, RefusalCode, Transport, TransportError};
+use clinch_transport::{Class, InStream, Inbound, InboundExchange, Transport};
 use clinch_types::{Clock, NodeId, ShardId, limits};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
@@ -110,20 +110,14 @@ impl Backups {
                     timeout(patience + SILENCE_MAX, sent).await.with_context(late)??;
                     read_all(input, patience).await?
                 }
-                _ => match self
-                    .transport
-                    .call(node, Class::Control, kinds::BACKUP, message, patience)
-                    .await
-                {
-                    Err(TransportError::Refused {
-                        code: RefusalCode::UnknownKind,
-                        ..
-                    }) => anyhow::bail!("it runs an earlier release, which has no backups: upgrade it"),
-                    answer => answer?,
-                },
+                _ => {
+                    self.transport
+                        .call(node, Class::Control, kinds::BACKUP, message, patience)
+                        .await?
+                }
             };
             let (answer, rows): (Result<T, String>, _) = protocol::decode(answer)?;
-            Ok((answer.map_err(|reason| anyhow!(reason))?, rows))
+            anyhow::Ok((answer.map_err(|reason| anyhow!(reason))?, rows))
         };
         answer.await.with_context(|| format!("node {node}"))
     }

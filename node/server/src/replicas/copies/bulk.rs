@@ -1,13 +1,13 @@
 //! Requests whose answers may be large: pages of a copy, and what a lost region has. Each travels in an exchange, which has the lowest
 //! priority and a stream of its own. On the stream of `Class::Control`, heartbeats would wait behind it.
 //!
-//! The answer is one encoded `Result`: the bytes that the request of the same kind gets, or the reason of a refusal.
+//! The answer is one encoded `Result`: its bytes, or the reason of a refusal.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 use bytes::Bytes;
-use clinch_transport::{Class, InboundExchange, Transport};
+use clinch_transport::{InboundExchange, Transport};
 use clinch_types::{NodeId, codec, limits};
 use tokio::time::timeout;
 
@@ -18,20 +18,13 @@ pub(crate) async fn ask(
     (kind, body): (u8, Bytes),
     patience: Duration,
 ) -> anyhow::Result<Bytes> {
-    let (_out, mut input) = transport
-        .exchange(node, kind, body.clone(), patience)
-        .await?
-        .split();
+    let (_out, mut input) = transport.exchange(node, kind, body, patience).await?.split();
     let mut answer = Vec::new();
     loop {
         let read = timeout(patience, input.read()).await;
         match read.with_context(|| format!("node {node} has sent nothing for {patience:?}"))? {
             Ok(Some(bytes)) => answer.extend_from_slice(&bytes),
             Ok(None) => break,
-            // Earlier releases drop the exchange.
-            Err(_) if answer.is_empty() => {
-                return Ok(transport.call(node, Class::Control, kind, body, patience).await?);
-            }
             Err(error) => return Err(error.into()),
         }
         ensure!(

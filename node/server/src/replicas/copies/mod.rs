@@ -304,18 +304,6 @@ impl Service for LocalReplicas {
             return inbound.refuse(Refusal::new(RefusalCode::Forbidden, text));
         }
         match inbound.kind {
-            // Nodes of earlier releases send these as requests.
-            kinds::COPY | kinds::LOST => {
-                let source = self.source();
-                self.tasks.spawn_until_stop(async move {
-                    match source.bulk_answer(inbound.kind, &inbound.body).await {
-                        Ok(answer) => inbound.respond(answer.into()),
-                        Err(error) => {
-                            inbound.refuse(Refusal::new(RefusalCode::Stopping, format!("{error:#}")))
-                        }
-                    }
-                });
-            }
             kinds::DISCARD => {
                 let (source, dispatcher) = (self.source(), self.dispatcher.clone());
                 self.tasks.spawn_until_stop(source.discard(dispatcher, inbound));
@@ -331,18 +319,12 @@ impl Service for LocalReplicas {
     fn exchange(&self, inbound: InboundExchange) {
         let source = self.source();
         self.tasks.spawn_until_stop(async move {
-            let answer = source.bulk_answer(inbound.kind, &inbound.header).await;
+            let answer = match inbound.kind {
+                kinds::COPY => source.answer(&inbound.header).await,
+                _ => source.show(&inbound.header).await,
+            };
             bulk::answer(inbound, answer).await;
         });
-    }
-}
-
-impl Source {
-    async fn bulk_answer(&self, kind: u8, request: &[u8]) -> anyhow::Result<Vec<u8>> {
-        match kind {
-            kinds::COPY => self.answer(request).await,
-            _ => self.show(request).await,
-        }
     }
 }
 

@@ -91,7 +91,7 @@ pub(crate) async fn cancel(node: &NodeBackend, request: &RouteRequest) -> Result
     show(node, request).await
 }
 
-/// The command for an action, unless this state refuses it. A control leader of an earlier release could not say what is wrong.
+/// The command for an action, unless this state refuses it.
 fn checked(
     node: &NodeBackend,
     state: &ClusterState,

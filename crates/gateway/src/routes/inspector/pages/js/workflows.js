@@ -3,7 +3,7 @@
 import { during, outcome, sure } from "./controls.js";
 import { bar, card, el, empty, facts, faint, numbers, optional, pill, table } from "./dom.js";
 import { duration, listed, plain, time } from "./format.js";
-import { ask, messageOf } from "./gateway.js";
+import { ask } from "./gateway.js";
 
 /** @type {Record<string, string>} */
 const TONES = { done: "good", running: "notice", waiting: "notice", undoing: "warning", failed: "critical", parked: "critical" };
@@ -74,13 +74,8 @@ export function workflowsPart({ path, refresh }) {
 	 */
 	function button(name, command, label, question) {
 		const made = el("button", { type: "button", class: question && "danger" }, label);
-		/** @returns {Promise<[string, string?]>} */
-		const retry = () => send(name, "plan").then(({ plan }) => retryOf(name, plan), (error) => {
-			if (!/^\d+ actor\.(invalid_request|paused):/.test(messageOf(error))) throw error;
-			return ["retry", `The node of this actor runs an earlier release. If ${name} has failed, all its steps run again, with new automatic keys. Retry it?`];
-		});
 		made.addEventListener("click", () => during(made, said, async () => {
-			const [sent, asked] = command === "retry" ? await retry() : [command, question];
+			const [sent, asked] = command === "retry" ? retryOf(name, (await send(name, "plan")).plan) : [command, question];
 			if (asked && !(await sure(asked, label))) return "";
 			const { changed } = await send(name, sent);
 			await refresh();
