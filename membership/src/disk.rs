@@ -36,6 +36,7 @@ impl ClusterState {
         let is_other = known.storage_id != record.storage_id && known.storage_id != given_up(known.id);
         (is_other && record.state == NodeState::Joining && !known.state.is_gone()).then(|| {
             let node = record.id;
+            // A node of release 0.1.3 looks for this spelling of the command.
             format!(
                 "node {node} is a member of this cluster with another data directory. If that disk is not mounted, stop this node and mount it. If \
                  it is lost, run `clinch replace-disk {node}`"
@@ -85,9 +86,9 @@ impl ClusterState {
                     return Ok(());
                 }
                 let remedy = if self.has_regions() {
-                    "`clinch regions promote` for the copies of the region, and then `clinch regions remove`; or `clinch shard recover-quorum`"
+                    "`clinch regions promote` for the copies of the region, and then `clinch regions remove`; or `clinch shards recover-quorum`"
                 } else {
-                    "`clinch shard recover-quorum`"
+                    "`clinch shards recover-quorum`"
                 };
                 refuse(format!(
                     "the disk of node {node} cannot be given up: without it, these shards have no majority of replicas that are up \

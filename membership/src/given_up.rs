@@ -94,7 +94,7 @@ impl ClusterState {
         let name = self.name_of(region);
         if self.living_regions().all(|other| other.id == region) {
             return Err(Refused::new(format!(
-                "region {name} cannot be given up: no other region has shards. If most of its disks are lost, run `clinch shard recover`"
+                "region {name} cannot be given up: no other region has shards. If most of its disks are lost, run `clinch shards recover`"
             )));
         }
         if let Some(namespace) = self.copied_from(region).next() {
@@ -127,7 +127,7 @@ impl ClusterState {
             .find(|region| !self.is_given_up(*region))
     }
 
-    /// Whether `clinch remove --dead` may take a node although its shards have no majority without it. It may if its whole region is
+    /// Whether `clinch nodes remove --dead` may take a node although its shards have no majority without it. It may if its whole region is
     /// down, and an operator has said that the region is lost by letting a copy take over. `None` if this is no such node.
     pub(crate) fn check_lost_with_region(&self, node: NodeId) -> Option<Result<(), Refused>> {
         let region = self.nodes.get(&node)?.region;

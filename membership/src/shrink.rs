@@ -68,7 +68,7 @@ impl ClusterState {
             }
             (NodeChange::Drain | NodeChange::Remove, NodeState::Down) => {
                 return Err(Refused(format!(
-                    "node {node} does not answer: start it, or run `clinch remove {node} --dead` if it will never return"
+                    "node {node} does not answer: start it, or run `clinch nodes remove {node} --dead` if it will never return"
                 )));
             }
             (NodeChange::Drain, NodeState::Up | NodeState::Joining) => {
@@ -84,7 +84,7 @@ impl ClusterState {
                         _ => format!("it has {count} replicas"),
                     };
                     return Err(Refused(format!(
-                        "node {node} cannot be removed: {what}. Run `clinch drain {node}` first"
+                        "node {node} cannot be removed: {what}. Run `clinch nodes drain {node}` first"
                     )));
                 }
                 NodeState::Left
@@ -96,7 +96,7 @@ impl ClusterState {
             }
             (NodeChange::RemoveDead, _) => {
                 return Err(Refused(format!(
-                    "node {node} answers: run `clinch drain {node}`, then `clinch remove {node}`"
+                    "node {node} answers: run `clinch nodes drain {node}`, then `clinch nodes remove {node}`"
                 )));
             }
         };
@@ -157,11 +157,11 @@ impl ClusterState {
                 .filter(|_| self.living_regions().count() > 1)
             {
                 Some(record) => format!(
-                    "run `clinch shard recover-quorum`, or stop the rest of the region, let its copies take over, and run \
+                    "run `clinch shards recover-quorum`, or stop the rest of the region, let its copies take over, and run \
                      `clinch regions remove {}`",
                     self.name_of(record.region)
                 ),
-                None => "run `clinch shard recover-quorum`".to_owned(),
+                None => "run `clinch shards recover-quorum`".to_owned(),
             };
             Err(Refused(format!(
                 "node {node} cannot be removed: without it, these shards have no majority of their replicas: {}. Start the other \

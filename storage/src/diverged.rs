@@ -106,8 +106,8 @@ impl Storage {
     pub fn stop_as_diverged(&self, contradiction: &str) -> io::Error {
         let reason = format!(
             "{contradiction}: other nodes have lost acknowledged writes, and this data directory may have the only copy. Copy it first. To \
-             continue with its data, stop all nodes and run `clinch shard recover` here. To continue with the data of the others, empty it \
-             and run `clinch replace-disk`"
+             continue with its data, stop all nodes and run `clinch shards recover` here. To continue with the data of the others, empty it \
+             and run `clinch nodes replace-disk`"
         );
         if let Err(earlier) = self.core.poison.check() {
             return earlier;

@@ -169,7 +169,7 @@ fn repair(
         tracing::error!(
             %damage, aside,
             "the log is damaged, and it is unknown what it has lost: this node keeps its data, but waits for a majority of intact nodes. \
-             If there is none, run `clinch shard recover-quorum`, or `clinch shard recover` to go on with this node. Check the disk"
+             If there is none, run `clinch shards recover-quorum`, or `clinch shards recover` to go on with this node. Check the disk"
         );
         Lacking::default().write(disk, meta, true)?;
     } else {

@@ -137,7 +137,7 @@ fn one_of_each_shard(bed: &Bed, keys: &[String]) -> anyhow::Result<BTreeMap<Shar
         .collect()
 }
 
-/// Changes a node as `clinch drain` and its neighbours do.
+/// Changes a node as `clinch nodes drain` and its neighbours do.
 async fn change(bed: &Bed, node: u64, change: &str) -> anyhow::Result<()> {
     let client = bed.cluster.http(STAYS)?;
     let path = format!("/cluster/nodes/{node}/{change}");

@@ -130,13 +130,13 @@ async fn g1_g10_the_last_disk_wins_against_two_empty_ones_and_every_command_lead
 
     let status = wait_for_status(&cluster, last, "because nodes 1, 2 do not answer");
     assert!(
-        status.contains("shard recover") && !status.contains("--dead"),
+        status.contains("shards recover") && !status.contains("--dead"),
         "{status}"
     );
     let gateway = &cluster.gateways()[&last];
     let doctor = text(&run(&["doctor", "--gateway", gateway]).stdout);
     assert!(
-        doctor.contains("no majority") && doctor.contains("shard recover"),
+        doctor.contains("no majority") && doctor.contains("shards recover"),
         "{doctor}"
     );
     let commands = [
@@ -162,7 +162,7 @@ async fn g1_g10_the_last_disk_wins_against_two_empty_ones_and_every_command_lead
                 };
                 assert_eq!(output.status.code(), Some(code), "{command}: {said}");
                 let is_named = said.contains("nodes 1, 2 do not answer node 3");
-                assert!(is_named && said.contains("shard recover"), "{command}: {said}");
+                assert!(is_named && said.contains("shards recover"), "{command}: {said}");
             });
         }
     });

@@ -1,4 +1,4 @@
-//! Who counts for a majority, and `clinch shard recover-quorum` when too few are left.
+//! Who counts for a majority, and `clinch shards recover-quorum` when too few are left.
 
 use serde_json::Value;
 

@@ -186,7 +186,7 @@ fn setup_guide_gives_a_closed_cluster_whose_backups_outlive_a_machine() {
         &format!("replace-disk {lost}"),
     );
     wait_until("the disk is replaced", || {
-        site.attempt(&format!("clinch replace-disk {lost}"))
+        site.attempt(&format!("clinch nodes replace-disk {lost}"))
             .0
             .then_some(())
     });

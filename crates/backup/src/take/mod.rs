@@ -234,7 +234,7 @@ async fn last_cut(archive: Archive<'_>, number: u64, plan: &Plan) -> Result<Mani
     }
     Err(Error::Refused(format!(
         "{} belongs to another cluster: {:?} with the id {}, and this one has the id {}. Give each cluster a target of its own, also \
-         after a restore or `clinch shard recover`",
+         after a restore or `clinch shards recover`",
         archive.path(&Manifest::file(number)),
         last.name,
         last.cluster,

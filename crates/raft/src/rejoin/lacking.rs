@@ -28,7 +28,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// After this time without a leader, a replica looks for its entries on the other nodes again.
 const LEADER_MAX: Duration = Duration::from_secs(10);
 
-pub(super) const REMEDY: &str = "start all other nodes. If this stays, no node has these entries, and `clinch shard recover-quorum` continues without them";
+pub(super) const REMEDY: &str = "start all other nodes. If this stays, no node has these entries, and `clinch shards recover-quorum` continues without them";
 
 /// Lets the replicas ask the other voters first, in case that the log had more than is known.
 pub(super) fn doubt_bounds(doubts: &Doubts) -> anyhow::Result<()> {

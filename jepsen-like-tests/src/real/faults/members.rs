@@ -131,7 +131,7 @@ pub(super) async fn lose_quorum(nemesis: &Nemesis<'_>) -> anyhow::Result<()> {
         }
         site.kill(&[second]).await?;
         site.members.lock().remove(&second);
-        let recover = format!("shard recover-quorum --lost {first},{second}");
+        let recover = format!("shards recover-quorum --lost {first},{second}");
         nemesis
             .disturbed(site.nodes(), 6000, site.command(&recover))
             .await?;

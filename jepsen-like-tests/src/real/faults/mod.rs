@@ -91,7 +91,7 @@ pub(super) enum Fault {
     Drain,
     /// A node dies for good, and is removed with `--dead`
     Remove,
-    /// Two replicas of a shard die for good, and `shard recover-quorum` goes on with the third
+    /// Two replicas of a shard die for good, and `shards recover-quorum` goes on with the third
     LostQuorum,
     /// Large and slow actors exceed the memory budget of all nodes
     LowMemory,

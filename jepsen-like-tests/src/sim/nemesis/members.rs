@@ -1,6 +1,6 @@
 //! Nodes that are drained, removed, or off for so long that other nodes get their replicas.
 //!
-//! All requests go through the gateway of a node, as those of `clinch drain` and `clinch remove`. The product may refuse
+//! All requests go through the gateway of a node, as those of `clinch nodes drain` and `clinch nodes remove`. The product may refuse
 //! them.
 //! Invariant: at least [`STAY_MIN`] nodes are never removed.
 

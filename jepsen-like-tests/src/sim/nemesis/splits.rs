@@ -16,7 +16,7 @@ const SPLIT_MAX: Duration = Duration::from_secs(60);
 const SHARDS_OF_REGIONS: usize = 10;
 
 impl Nemesis {
-    /// Requests to split a shard, through a gateway as `clinch shard split`.
+    /// Requests to split a shard, through a gateway as `clinch shards split`.
     pub(super) fn split(&mut self, sim: &mut Simulation, through: usize) -> Option<String> {
         let view = newest_view(sim);
         let shards = ids_of(&view["shards"], |_| true);

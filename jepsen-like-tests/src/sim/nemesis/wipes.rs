@@ -1,6 +1,6 @@
 //! Nodes that lose their whole disk, and come back with an empty one under their id.
 //!
-//! An operator gives the old disk up, as with `clinch replace-disk`. The cluster may refuse that.
+//! An operator gives the old disk up, as with `clinch nodes replace-disk`. The cluster may refuse that.
 //! Invariant: a disk is lost only while each of its shards has two other voters that are up. Only a majority of the disks has every
 //! acknowledged write, so no cluster survives the loss of two at the same time.
 

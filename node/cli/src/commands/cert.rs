@@ -73,7 +73,7 @@ enum CertCommand {
     },
     /// Make all nodes refuse the certificates of a client, and close its connections
     #[command(
-        after_help = "It refuses every certificate with this name, so give the next one another name. `clinch remove` does the same \
+        after_help = "It refuses every certificate with this name, so give the next one another name. `clinch nodes remove` does the same \
                             for a node.\n\nExample:\n  clinch cert revoke --client web"
     )]
     Revoke {

@@ -22,7 +22,6 @@ const STILL: Duration = Duration::from_secs(15);
 
 /// List, drain and remove nodes, and replace their disks
 #[derive(Debug, clap::Args)]
-#[command(after_help = "`drain`, `remove` and `replace-disk` also work without the word `nodes`.")]
 pub(crate) struct Args {
     #[command(subcommand)]
     command: Command,
@@ -145,7 +144,7 @@ pub(crate) async fn drain(args: &DrainArgs) -> Outcome {
         }
         if left == 0 {
             let text = format!(
-                "node {node} has no replicas left; `clinch remove {node}` takes it out of the cluster"
+                "node {node} has no replicas left; `clinch nodes remove {node}` takes it out of the cluster"
             );
             return common.print(*node, "drained", &text);
         }
@@ -220,7 +219,7 @@ fn waits_for(cluster: &ClusterStatus) -> String {
     let mut drained = nodes().filter(|node| node.state == SeenState::Draining);
     let room = match drained.find(|node| status_notes::lacks_room(cluster, node)) {
         Some(node) => format!(
-            ". Too few nodes are up for the replicas of node {0}: start another one, or run `clinch drain {0} --undo`",
+            ". Too few nodes are up for the replicas of node {0}: start another one, or run `clinch nodes drain {0} --undo`",
             node.id
         ),
         None if down.is_empty() => ". The logs of the nodes say more".to_owned(),
@@ -230,7 +229,7 @@ fn waits_for(cluster: &ClusterStatus) -> String {
         return room;
     }
     format!(
-        ", and these nodes are down: {}. Start them, or run `clinch remove NODE --dead` for those that will never return{room}",
+        ", and these nodes are down: {}. Start them, or run `clinch nodes remove NODE --dead` for those that will never return{room}",
         down.join(", ")
     )
 }

@@ -1,4 +1,4 @@
-//! `clinch shard recover-quorum`: recovers the shards that have lost their majority, and removes the lost nodes.
+//! `clinch shards recover-quorum`: recovers the shards that have lost their majority, and removes the lost nodes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -138,7 +138,7 @@ async fn remove(client: &HttpClient, node: NodeId, timeout: Duration) -> Outcome
     while let Err(error) = client.request(Method::POST, &path, None).await {
         if Instant::now() >= until {
             return Err(Failure::failed(format!(
-                "the shards are recovered, but node {node} is not removed: {error}. Run `clinch remove NODE --dead` for each lost node"
+                "the shards are recovered, but node {node} is not removed: {error}. Run `clinch nodes remove NODE --dead` for each lost node"
             )));
         }
         tokio::time::sleep(Duration::from_millis(500)).await;

@@ -1,4 +1,4 @@
-//! `clinch shard recover`: makes one node the whole cluster, when most replicas are lost for good.
+//! `clinch shards recover`: makes one node the whole cluster, when most replicas are lost for good.
 
 use std::io::{BufRead as _, stdin};
 use std::path::PathBuf;
@@ -128,13 +128,13 @@ async fn recover(args: &RecoverArgs) -> Outcome {
     if let Some(other) = answering.first() {
         return Err(Failure::failed(format!(
             "node {other} answers, so the cluster may not be lost: start node {node}. If shards still have no majority then, run \
-             `clinch shard recover-quorum`. To recover the cluster from node {node} alone, stop all other nodes first"
+             `clinch shards recover-quorum`. To recover the cluster from node {node} alone, stop all other nodes first"
         )));
     }
     if !missing.is_empty() && !args.lose_shards {
         return Err(Failure::failed(format!(
             "node {node} has no complete replica of these shards: {}. If other disks are left, start their nodes and this one, and run \
-             `clinch shard recover-quorum`. Otherwise run the command with --lose-shards: the actors of these shards are then lost",
+             `clinch shards recover-quorum`. Otherwise run the command with --lose-shards: the actors of these shards are then lost",
             missing.join(", ")
         )));
     }

@@ -1,4 +1,4 @@
-//! `clinch shard split`: gives half of the actors of a shard to a new one.
+//! `clinch shards split`: gives half of the actors of a shard to a new one.
 
 use std::time::Duration;
 

@@ -122,7 +122,7 @@ impl Backend for Starting {
 
     fn status(&self) -> Value {
         // In all releases, the cluster gives its reason to a joining node as text only.
-        let is_disk_unknown = self.stage.text().contains("`clinch replace-disk ");
+        let is_disk_unknown = self.stage.text().contains(" replace-disk ");
         json!({ "formed": false, "awaitsReplaceDisk": is_disk_unknown })
     }
 }

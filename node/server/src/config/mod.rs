@@ -97,7 +97,7 @@ pub struct ClusterConfig {
     /// 1.
     pub expect_nodes: u32,
     /// Number of shards of a new cluster (only read with `bootstrap`). Each shard runs its actors on one processor at a time, and
-    /// has its own batches, so few shards are faster until a processor is busy. `clinch shard split` makes more of them at any time,
+    /// has its own batches, so few shards are faster until a processor is busy. `clinch shards split` makes more of them at any time,
     /// and the cluster does so for load or size. 0: one for each node of `expect-nodes`, at least 2, and more as nodes join. Default: 0.
     pub shards: u32,
     /// Number of replicas of each shard (only read with `bootstrap`). With fewer nodes there are fewer replicas, until further

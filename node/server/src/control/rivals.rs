@@ -52,7 +52,7 @@ pub(crate) async fn ensure_unclaimed(config: &NodeConfig, raft: &RaftDispatcher)
 fn remedy(node: NodeId) -> String {
     format!(
         "If the disk of node {node} is not mounted, mount it. If it is lost, start the node with an empty data directory, and with \
-         cluster.join instead of cluster.bootstrap: it then says how it gets its data. If most disks are lost, run `clinch shard \
+         cluster.join instead of cluster.bootstrap: it then says how it gets its data. If most disks are lost, run `clinch shards \
          recover-quorum` while all nodes that have their data run"
     )
 }
@@ -61,8 +61,8 @@ fn remedy(node: NodeId) -> String {
 fn without_data(node: NodeId) -> String {
     format!(
         "node {node} runs without its data: if its disk is not mounted, stop it and mount the disk. If the disk is lost, `clinch \
-         replace-disk {node}` lets the node in with an empty one. If it reports a damaged log, keep its files. If most disks are lost or \
-         damaged, run `clinch shard recover-quorum`"
+         nodes replace-disk {node}` lets the node in with an empty one. If it reports a damaged log, keep its files. If most disks are lost or \
+         damaged, run `clinch shards recover-quorum`"
     )
 }
 

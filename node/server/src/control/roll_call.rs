@@ -41,7 +41,7 @@ pub(crate) fn majority_advice(me: impl std::fmt::Display, has_regions: bool) -> 
     };
     format!(
         "Start the missing nodes. If they run, node {me} is cut off: ask another node. If their disks are lost for good, run \
-         `clinch shard recover-quorum`{regions}"
+         `clinch shards recover-quorum`{regions}"
     )
 }
 

@@ -70,7 +70,7 @@ impl Control {
             if let Err(problem) = self.can_split(node).await {
                 return Err(rejected(format!(
                     "shard {shard} cannot be split: node {node} does not answer, or runs an earlier release ({problem}). Start it \
-                     with this release, or run `clinch remove {node} --dead` if it will never return"
+                     with this release, or run `clinch nodes remove {node} --dead` if it will never return"
                 )));
             }
         }

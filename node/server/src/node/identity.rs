@@ -30,7 +30,7 @@ impl Identity {
         let is_cut_off = read(RECOVERING).is_some_and(|bytes| codec::decode(&bytes).unwrap_or(true));
         anyhow::ensure!(
             !is_cut_off,
-            "a recovery of this data directory was cut off: run `clinch shard recover` again"
+            "a recovery of this data directory was cut off: run `clinch shards recover` again"
         );
         if read("node").is_none() {
             storage.node_meta_put("node", &codec::encode(&node)?)?;

@@ -204,7 +204,7 @@ fn warn_of_unused(config: &NodeConfig, cluster: &Settings) {
     }
     if mine.shards != default.shards && mine.shards != cluster.shards {
         crate::warn!(
-            "cluster.shards = {} has no effect: this cluster exists already, and `clinch shard split` gives it more shards",
+            "cluster.shards = {} has no effect: this cluster exists already, and `clinch shards split` gives it more shards",
             mine.shards
         );
     }

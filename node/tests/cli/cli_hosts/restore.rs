@@ -129,7 +129,7 @@ fn cuts_of_a_split(reader: &Reader, backup: &Running) -> [Value; 2] {
     let is_splitting = || reader.status(1).unwrap()["split"].is_object();
     cut_after(0);
     for shard in [0, 1, 0, 1] {
-        reader.run(1, &format!("clinch shard split {shard} --no-wait"));
+        reader.run(1, &format!("clinch shards split {shard} --no-wait"));
         let has_begun = is_splitting();
         let during = cut_after(SystemClock.wall().0);
         let is_during = has_begun && is_splitting();

@@ -30,7 +30,7 @@ async fn a_node_is_drained_under_load_without_a_failed_call_and_then_removed() {
     // The first node leads the control group, at least in most runs.
     let (status, message) = cluster.change(1, 1, "remove").await;
     assert_eq!(status, 400);
-    assert!(message.contains("Run `clinch drain 1` first"), "{message}");
+    assert!(message.contains("Run `clinch nodes drain 1` first"), "{message}");
     assert_eq!(cluster.change(1, 1, "drain").await, (200, String::new()));
     eventually("node 1 has no replicas", || async {
         let node = cluster.seen(1, 1);

@@ -283,7 +283,7 @@ impl TestCluster {
         }
     }
 
-    /// Sends a request to change a node, as `clinch drain` does. Returns the status, and the message of an error.
+    /// Sends a request to change a node, as `clinch nodes drain` does. Returns the status, and the message of an error.
     pub async fn change(&self, through: usize, node: u64, what: &str) -> (u16, String) {
         let request = HttpRequest::post(&format!("/cluster/nodes/{node}/{what}"), "");
         let (status, body) = fetch(self.node(through).gateways()[0], request).await;

@@ -111,7 +111,7 @@ impl NodeBackend {
         }
         Err(invalid(format!(
             "region {} has the majority of the votes, so the cluster can record no change without it. Start its nodes again. If it is \
-             lost for good, switch its machines off, and run `clinch shard recover-quorum` with `--lose-region`",
+             lost for good, switch its machines off, and run `clinch shards recover-quorum` with `--lose-region`",
             state.name_of(lost)
         )))
     }

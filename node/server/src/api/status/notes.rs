@@ -212,7 +212,7 @@ pub fn of_regions(cluster: &ClusterStatus) -> Vec<Note> {
             return Note::new(
                 format!("{} does not answer", name(region)),
                 "it is cut off and serves its own actors, or it is lost. It has most votes, so no copy can take over while the cluster \
-                 runs. If it is lost for good, switch its machines off, and run `clinch shard recover-quorum` with `--lose-region`",
+                 runs. If it is lost for good, switch its machines off, and run `clinch shards recover-quorum` with `--lose-region`",
             );
         }
         Note::new(
@@ -337,23 +337,23 @@ pub fn of_nodes(cluster: &ClusterStatus) -> BTreeMap<NodeId, Note> {
         Some(match (&node.state, count) {
             (SeenState::Draining, 0) => Note::new(
                 format!("node {id} is drained"),
-                format!("`clinch remove {id}` takes it out of the cluster"),
+                format!("`clinch nodes remove {id}` takes it out of the cluster"),
             ),
             _ if node.runs => not_reached(node),
             (SeenState::Draining, _) if !node.is_there() => Note::new(
                 format!("node {id} is being drained and does not answer"),
                 format!(
-                    "{replicas} left. Start it, or run `clinch remove {id} --dead` if it will never return"
+                    "{replicas} left. Start it, or run `clinch nodes remove {id} --dead` if it will never return"
                 ),
             ),
             (SeenState::Draining, _) if lacks_room(cluster, node) => Note::new(
                 format!("node {id} is being drained, but too few other nodes are up"),
-                format!("{replicas} left. Start another node, or run `clinch drain {id} --undo`"),
+                format!("{replicas} left. Start another node, or run `clinch nodes drain {id} --undo`"),
             ),
             (SeenState::Down, _) if node.disk_given_up => Note::new(
                 format!("node {id} is down, and its disk is given up"),
                 format!(
-                    "start it with an empty data directory, or run `clinch remove {id} --dead` if it will never return"
+                    "start it with an empty data directory, or run `clinch nodes remove {id} --dead` if it will never return"
                 ),
             ),
             (SeenState::Joining, _) if node.is_there() => Note::new(
@@ -362,7 +362,7 @@ pub fn of_nodes(cluster: &ClusterStatus) -> BTreeMap<NodeId, Note> {
             ),
             (SeenState::Down, 0) if !is_cut_off(id) => Note::new(
                 format!("node {id} is down without replicas"),
-                format!("start it, or run `clinch remove {id} --dead` if it will never return"),
+                format!("start it, or run `clinch nodes remove {id} --dead` if it will never return"),
             ),
             (SeenState::Draining, _) => {
                 Note::new(format!("node {id} is being drained"), format!("{replicas} left"))
@@ -370,7 +370,7 @@ pub fn of_nodes(cluster: &ClusterStatus) -> BTreeMap<NodeId, Note> {
             (SeenState::Down, 1..) if !is_cut_off(id) => Note::new(
                 format!("node {id} is down with {replicas}"),
                 format!(
-                    "start it. If it stays down, its replicas move to a spare node after `cluster.replace-after-s`, or after `clinch remove {id} --dead`"
+                    "start it. If it stays down, its replicas move to a spare node after `cluster.replace-after-s`, or after `clinch nodes remove {id} --dead`"
                 ),
             ),
             _ => return None,
@@ -484,7 +484,7 @@ mod tests {
                     "nodes": [node(1, "up", 1), node(2, "up", 1), node(3, "draining", 1), node(4, "replaced", 1)],
         }));
         assert!(
-            matches!(&notes[..], [note] if note.ends_with("Start another node, or run `clinch drain 3 --undo`")),
+            matches!(&notes[..], [note] if note.ends_with("Start another node, or run `clinch nodes drain 3 --undo`")),
             "{notes:?}"
         );
     }
@@ -539,8 +539,8 @@ mod tests {
         let notes = all(&json!({ "nodes": nodes }));
         assert_eq!(notes.len(), 4, "{notes:?}");
         assert_eq!(notes[0], "node 1 is being drained: 2 replicas left");
-        assert!(notes[1].contains("`clinch remove 2`"), "{notes:?}");
-        assert!(notes[2].contains("`clinch remove 3 --dead`"), "{notes:?}");
+        assert!(notes[1].contains("`clinch nodes remove 2`"), "{notes:?}");
+        assert!(notes[2].contains("`clinch nodes remove 3 --dead`"), "{notes:?}");
     }
 
     #[test]
@@ -564,12 +564,12 @@ mod tests {
             "nodes": [node(1, "up", 1), node(2, "up", 0), node(3, "up", 0), node(4, "down", 1), node(5, "draining", 1)],
             "shards": [{"id": 7, "replicas": [1, 4, 5], "voters": [1, 4, 5]}],
         });
-        assert!(all(&cluster)[0].contains("`clinch remove 4 --dead`"));
+        assert!(all(&cluster)[0].contains("`clinch nodes remove 4 --dead`"));
         cluster["nodes"][4]["answers"] = json!(false);
         let only_note = |cluster: &Value, begins: &str| {
             let notes = all(cluster);
             assert!(
-                matches!(&notes[..], [note] if note.starts_with(begins) && note.contains("shard recover")),
+                matches!(&notes[..], [note] if note.starts_with(begins) && note.contains("shards recover")),
                 "{notes:?}"
             );
         };

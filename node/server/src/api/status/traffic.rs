@@ -30,7 +30,7 @@ impl Traffic {
             .get(&node.node)
             .is_some_and(|me| me.state == NodeState::Draining)
         {
-            return Err("this node is drained: `clinch drain --undo` ends that".into());
+            return Err("this node is drained: `clinch nodes drain --undo` ends that".into());
         }
         if let Err(stuck) = node.health.check_tasks()
             && !node.health.is_earlier_node_stuck()
