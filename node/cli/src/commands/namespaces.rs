@@ -48,7 +48,6 @@ enum NamespacesCommand {
         common: Common,
     },
     Limit(super::namespaces_limit::Args),
-    #[command(alias = "remove")]
     Rm(super::namespaces_rm::Args),
     Export(images::ExportArgs),
     Import(namespace_import::ImportArgs),

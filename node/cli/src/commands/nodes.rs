@@ -32,7 +32,6 @@ enum Command {
     #[command(after_help = "Example:\n  clinch nodes ls")]
     Ls(status::StatusArgs),
     Drain(DrainArgs),
-    #[command(alias = "rm")]
     Remove(RemoveArgs),
     ReplaceDisk(ReplaceDiskArgs),
 }

@@ -96,7 +96,6 @@ enum RegionsCommand {
     #[command(
         after_help = "Let the copies of its namespaces take over first. The command says what is lost, and changes nothing without --data-is-not-needed. It is refused while a node of the region answers. The number of the region is never used again, its name can be.\n\nExample:\n  clinch regions remove eu"
     )]
-    #[command(alias = "rm")]
     Remove {
         /// The lost region
         name: String,
