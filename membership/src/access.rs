@@ -2,7 +2,7 @@
 //!
 //! Invariant: the first token closes the cluster, and no command opens it again. [`Access`] names no node, no version and no cluster id,
 //! so a restore can copy it into another cluster.
-//! Not here: the notes in [`ClusterState::tokens`], which are no tokens of users. Checking a token, and deleting records (`clinch`).
+//! Not here: checking a token, and deleting records (`clinch`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,10 +12,10 @@ use clinch_types::{Version, WallMs};
 
 use crate::apply::{check_name, shortened};
 use crate::backup::BackupSetting;
-use crate::command::{Command, Rejected};
+use crate::command::Rejected;
 use crate::imports::BeginImport;
 use crate::limits;
-use crate::state::{ClusterState, DEFAULT_NAMESPACE, INSPECTOR_SECRET};
+use crate::state::{ClusterState, DEFAULT_NAMESPACE};
 
 /// How long an expired token is listed at least, unless its place is needed.
 const EXPIRED_KEPT: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -132,28 +132,29 @@ pub enum AccessCommand {
     BeginRemoval(String, WallMs),
     /// No shard has records of the namespace whose removal began at this time: deletes it and its tokens.
     EndRemoval(String, WallMs),
-    /// Limits the size of a namespace to so many bytes, or removes its limit. Needs layout 7.
+    /// Limits the size of a namespace to so many bytes, or removes its limit.
     LimitNamespace(String, Option<u64>),
-    /// Sets the backups that the cluster takes itself, or turns them off. Needs layout 7.
+    /// Sets the backups that the cluster takes itself, or turns them off.
     SetBackup(Option<BackupSetting>),
-    /// Records why the backups to this target fail, or that they work again. Needs layout 7.
+    /// Records why the backups to this target fail, or that they work again.
     NoteBackupFailure(String, Option<String>),
-    /// Sets the secret that signs scoped tokens, unless there is one. Needs layout 7.
+    /// Sets the secret that signs scoped tokens, unless there is one.
     MakeScopedSecret([u8; 32]),
     /// Deletes that secret, and so revokes all scoped tokens.
     RevokeScoped,
-    /// Closes a namespace for its import. Needs layout 7.
+    /// Closes a namespace for its import.
     BeginImport(BeginImport),
     /// Opens the namespace whose import has this version.
     EndImport(String, Version),
 }
 
-impl Command {
-    /// Deletes the secret of the inspector tokens. The next request for such a token makes a new one.
-    pub fn revoke_inspector_tokens() -> Self {
-        let id = INSPECTOR_SECRET.to_owned();
-        Self::RemoveToken { id }
-    }
+/// The secret from which inspector tokens are derived.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct InspectorSecret {
+    /// Random bytes.
+    pub secret: [u8; 32],
+    /// When it was requested.
+    pub created: WallMs,
 }
 
 impl ClusterState {
@@ -208,23 +209,31 @@ impl ClusterState {
             }
             AccessCommand::AdmitClient(name) => drop(self.access.revoked_clients.remove(&name)),
             AccessCommand::BeginRemoval(name, since) => {
-                self.remove_namespace_limit(&name);
+                self.namespace_limits.remove(&name);
                 self.end_import(&name, None);
                 self.begin_removal(name, since)?;
             }
-            AccessCommand::LimitNamespace(name, Some(bytes)) => self.limit_namespace(&name, bytes)?,
-            AccessCommand::LimitNamespace(name, None) => self.remove_namespace_limit(&name),
-            AccessCommand::SetBackup(setting) => self.set_backup(setting.as_ref())?,
-            AccessCommand::NoteBackupFailure(target, failure) => {
-                self.note_backup_failure(&target, failure)?
-            }
-            AccessCommand::MakeScopedSecret(secret) => self.make_scoped_secret(secret)?,
-            AccessCommand::RevokeScoped => self.remove_scoped_secret(),
+            AccessCommand::LimitNamespace(name, Some(bytes)) => self.limit_namespace(name, bytes)?,
+            AccessCommand::LimitNamespace(name, None) => _ = self.namespace_limits.remove(&name),
+            AccessCommand::SetBackup(setting) => self.set_backup(setting)?,
+            AccessCommand::NoteBackupFailure(target, failure) => self.note_backup_failure(&target, failure),
+            AccessCommand::MakeScopedSecret(secret) => _ = self.scoped_secret.get_or_insert(secret),
+            AccessCommand::RevokeScoped => self.scoped_secret = None,
             AccessCommand::BeginImport(begin) => self.begin_import(begin)?,
             AccessCommand::EndImport(name, version) => self.end_import(&name, Some(version)),
             AccessCommand::EndRemoval(name, since) => self.end_removal(&name, since),
         }
         Ok(())
+    }
+
+    fn limit_namespace(&mut self, name: String, bytes: u64) -> Result<(), Rejected> {
+        if !self.serves_namespace(&name) {
+            let name = shortened(&name);
+            return Err(Rejected::UnknownNamespace { name });
+        }
+        self.namespace_limits.insert(name, bytes);
+        let count = self.namespace_limits.len();
+        check_count("namespaces with a limit", count, limits::LIMITED_NAMESPACES_MAX)
     }
 
     fn create_token(&mut self, id: String, token: AccessToken) -> Result<(), Rejected> {
@@ -317,7 +326,6 @@ impl ClusterState {
         removal.is_done = true;
         let is_other = |namespace: &Option<String>| namespace.as_deref() != Some(name);
         self.access.tokens.retain(|_, token| is_other(&token.namespace));
-        self.tokens.retain(|_, token| is_other(&token.namespace));
         self.namespaces.remove(name);
         self.regions.homes.remove(name);
         self.copies.forget_namespace(name);

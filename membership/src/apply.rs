@@ -9,17 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clinch_types::{Incarnation, NodeId, ShardId, WallMs};
 
-use crate::command::{Command, Desired, Rejected, Setting};
+use crate::command::{Command, Desired, Fact, Rejected, Secret, Setting};
 use crate::disk;
-use crate::layout::LAYOUT_NOTES;
 use crate::limits;
 use crate::node::{NodeRecord, NodeState};
 use crate::placement;
 use crate::slots;
-use crate::state::{
-    ClusterState, INSPECTOR_SECRET, NamespaceRecord, SPLIT_NOTE, Settings, ShardPlacement, TokenKind,
-    TokenRecord,
-};
+use crate::state::{ClusterState, NamespaceRecord, Settings, ShardPlacement};
+use crate::{InspectorSecret, Reads};
 
 impl ClusterState {
     /// Returns the state after a command.
@@ -43,13 +40,12 @@ impl ClusterState {
             Command::SetActual { shard, voters } => next.set_actual(shard, voters)?,
             Command::SetLeader { shard, leader } => next.set_leader(shard, leader)?,
             Command::CreateNamespace { name, created } => next.create_namespace(name, created)?,
-            Command::PutToken { id, token } => next.put_token(id, token)?,
-            // There is no token with this id.
-            Command::RemoveToken { id } if id == SPLIT_NOTE || LAYOUT_NOTES.contains(&id.as_str()) => {}
-            Command::RemoveToken { id } => drop(next.tokens.remove(&id)),
+            Command::Record(fact) => fact.record(&mut next),
+            Command::Revoke(Secret::Inspector) => next.inspector_secret = None,
             Command::SetSetting { setting } => next.set_setting(setting)?,
             Command::MakeInspectorSecret { secret, created } => {
-                next.make_inspector_secret(secret, created)?
+                next.inspector_secret
+                    .get_or_insert(InspectorSecret { secret, created });
             }
             Command::BeginSplit { shard } => next.begin_split(shard)?,
             Command::FinishSplit { shard } => next.finish_split(shard)?,
@@ -80,7 +76,7 @@ impl ClusterState {
         Ok(next)
     }
 
-    fn join(&mut self, record: NodeRecord) -> Result<(), Rejected> {
+    fn join(&mut self, mut record: NodeRecord) -> Result<(), Rejected> {
         record.check()?;
         let node = record.id;
         if !matches!(record.state, NodeState::Joining | NodeState::Up) {
@@ -94,6 +90,7 @@ impl ClusterState {
             Some(known) => {
                 let state = restarted_state(known, &record)?;
                 self.check_storage(&record)?;
+                record.reads = record.reads.after(known.reads);
                 state
             }
             None => {
@@ -161,7 +158,7 @@ impl ClusterState {
         if state.is_gone() {
             // The record is kept permanently, so it only retains the identity of the node.
             record.actor_types.clear();
-            record.gateway = None;
+            (record.gateway, record.reads) = (None, Reads::default());
         }
         Ok(())
     }
@@ -286,56 +283,6 @@ impl ClusterState {
         Ok(())
     }
 
-    fn put_token(&mut self, id: String, token: TokenRecord) -> Result<(), Rejected> {
-        check_name("token id", &id, limits::TOKEN_ID_MAX)?;
-        if id == INSPECTOR_SECRET || id == SPLIT_NOTE {
-            return Err(Rejected::Malformed {
-                what: "token id",
-                value: id,
-            });
-        }
-        if let Some(name) = &token.namespace {
-            if token.kind == TokenKind::Admin {
-                return Err(Rejected::Malformed {
-                    what: "admin token with a namespace",
-                    value: shortened(name),
-                });
-            }
-            if !self.namespaces.contains_key(name) {
-                return Err(Rejected::UnknownNamespace {
-                    name: shortened(name),
-                });
-            }
-        }
-        self.insert_token(id, token)
-    }
-
-    pub(crate) fn insert_token(&mut self, id: String, token: TokenRecord) -> Result<(), Rejected> {
-        if self.tokens.len() >= limits::TOKENS_MAX && !self.tokens.contains_key(&id) {
-            return Err(Rejected::Full {
-                what: "tokens",
-                max: limits::TOKENS_MAX,
-            });
-        }
-        self.tokens.insert(id, token);
-        Ok(())
-    }
-
-    /// Keeps an existing secret, since tokens were derived from it.
-    fn make_inspector_secret(&mut self, secret: [u8; 32], created: WallMs) -> Result<(), Rejected> {
-        if self.inspector_secret().is_some() {
-            return Ok(());
-        }
-        // It cannot be used as a token, since no text with this hash is known.
-        let token = TokenRecord {
-            kind: TokenKind::Publishable,
-            namespace: None,
-            hash: secret,
-            created,
-        };
-        self.insert_token(INSPECTOR_SECRET.to_owned(), token)
-    }
-
     fn set_setting(&mut self, setting: Setting) -> Result<(), Rejected> {
         let mut settings = self.settings;
         match setting {
@@ -354,6 +301,18 @@ impl ClusterState {
             region.settings.replicas = settings.replicas;
         }
         Ok(())
+    }
+}
+
+impl Fact {
+    pub(crate) fn record(self, state: &mut ClusterState) {
+        match self {
+            // The first time counts, if several nodes raise the layout.
+            Self::Layout(layout, since) => _ = state.layouts.0.entry(layout).or_insert(since),
+            Self::Runners(since) => _ = state.runners_since.get_or_insert(since),
+            Self::Backup(cut) => state.last_backup = Some(cut),
+            Self::Barred(node) => _ = state.barred.insert(node),
+        }
     }
 }
 

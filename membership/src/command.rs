@@ -9,7 +9,6 @@ use crate::access::AccessCommand;
 use crate::node::{NodeRecord, NodeState};
 use crate::restore::RestoreCommand;
 use crate::shrink::Refused;
-use crate::state::{RUNNERS_NOTE, TokenKind, TokenRecord};
 
 /// A change of the cluster state; see [`ClusterState::apply`](crate::ClusterState::apply).
 ///
@@ -61,33 +60,23 @@ pub enum Command {
         /// When the creation was requested.
         created: WallMs,
     },
-    /// Adds a token, or replaces the one with this id.
-    PutToken {
-        /// The public part of the token, which identifies it.
-        id: String,
-        /// The token's record, with a hash of its secret part.
-        token: TokenRecord,
-    },
-    /// Removes a token.
-    RemoveToken {
-        /// Its id.
-        id: String,
-    },
+    /// Records a fact.
+    Record(Fact),
+    /// Deletes a secret, and so revokes the tokens that were derived from it.
+    Revoke(Secret),
     /// Changes a setting.
     SetSetting {
         /// The setting and its new value.
         setting: Setting,
     },
-    /// Sets the secret from which inspector tokens are derived, unless there is one. A control leader of a release that
-    /// does not know this command refuses it.
+    /// Sets the secret from which inspector tokens are derived, unless there is one.
     MakeInspectorSecret {
         /// Random bytes.
         secret: [u8; 32],
         /// When it was requested.
         created: WallMs,
     },
-    /// Begins to split a shard; see [`ClusterState::split`](crate::ClusterState::split). A control leader of a release that does
-    /// not know this command refuses it, as the next one.
+    /// Begins to split a shard; see [`Split`](crate::Split).
     BeginSplit {
         /// The shard.
         shard: ShardId,
@@ -97,14 +86,12 @@ pub enum Command {
         /// The new shard.
         shard: ShardId,
     },
-    /// Gives up the data directory of a node that is down. The node may then come back with an empty one. A control leader of a
-    /// release that does not know this command refuses it.
+    /// Gives up the data directory of a node that is down. The node may then come back with an empty one.
     ReplaceDisk {
         /// The node.
         node: NodeId,
     },
-    /// Gives the nodes of a region shards of their own. All nodes of the cluster must know regions. A control leader of a
-    /// release that does not know this command refuses it, as the next one.
+    /// Gives the nodes of a region shards of their own.
     AddRegion {
         /// The number in the settings of its nodes.
         region: RegionId,
@@ -124,8 +111,7 @@ pub enum Command {
         /// When the creation was requested.
         created: WallMs,
     },
-    /// Copies a namespace to another region, or ends that. All nodes of the cluster must know copies. A control leader of a release
-    /// that does not know this command refuses it, as the next one.
+    /// Copies a namespace to another region, or ends that.
     SetCopy {
         /// The namespace.
         namespace: String,
@@ -139,30 +125,34 @@ pub enum Command {
         /// The region that is lost.
         from: RegionId,
     },
-    /// The region that was lost has deleted what it had of the namespace. A control leader of a release that does not know this command
-    /// refuses it.
+    /// The region that was lost has deleted what it had of the namespace.
     ForgetLost(String, RegionId),
-    /// Changes tokens, revoked clients or removed namespaces. Needs layout 6.
+    /// Changes tokens, revoked clients or removed namespaces.
     Access(AccessCommand),
-    /// A step of a restore. A control leader of a release that does not know this command refuses it.
+    /// A step of a restore.
     Restore(RestoreCommand),
-    /// A step of a planned switch, or of unpinning. Needs layout 9.
+    /// A step of a planned switch, or of unpinning.
     Switch(crate::SwitchCommand),
 }
 
-impl Command {
-    /// Records that the cluster has runners; see [`ClusterState::has_runners`](crate::ClusterState::has_runners).
-    pub fn admit_runners(created: WallMs) -> Self {
-        // No text has this hash, so the entry opens nothing.
-        let token = TokenRecord {
-            kind: TokenKind::Publishable,
-            namespace: None,
-            hash: [0; 32],
-            created,
-        };
-        let id = RUNNERS_NOTE.to_owned();
-        Self::PutToken { id, token }
-    }
+/// What [`Command::Record`] records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fact {
+    /// The cluster has this layout from this time on. Refused while a member cannot read it.
+    Layout(u8, WallMs),
+    /// The cluster has admitted a runner at this time.
+    Runners(WallMs),
+    /// A backup has stored the cut of this time.
+    Backup(WallMs),
+    /// This node of a lost region stays out for good. Unlike a removal, that leaves the copies of the region to be promoted.
+    Barred(NodeId),
+}
+
+/// What [`Command::Revoke`] deletes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Secret {
+    /// That of the inspector tokens. The next request for such a token makes a new one.
+    Inspector,
 }
 
 /// The desired placement of one shard.
@@ -230,14 +220,6 @@ pub enum Rejected {
         /// The layout.
         layout: u8,
     },
-    /// Earlier releases could not read the state after this command.
-    #[error(
-        "the cluster has the data layout of an earlier release: upgrade all nodes, and run `clinch set layout 6`"
-    )]
-    NeedsLayout6,
-    /// The change needs layout 7.
-    #[error("this needs data layout 7: run `clinch set layout 7` when all nodes run this release")]
-    NeedsLayout7,
     /// The command does not fit the stage of a restore, or the cluster does not fit the backup.
     #[error("{0}")]
     Restore(String),

@@ -10,7 +10,6 @@ use bincode::{Decode, Encode};
 use clinch_types::{CopiesSlot, RegionId};
 
 use crate::command::Rejected;
-use crate::imports::COPY_NOTE;
 use crate::state::ClusterState;
 use crate::switches::{self, Switches};
 
@@ -101,7 +100,7 @@ impl ClusterState {
     /// Sets or removes the copy of a namespace.
     pub(crate) fn set_copy(&mut self, namespace: String, region: Option<RegionId>) -> Result<(), Rejected> {
         let Some(region) = region else {
-            self.notes.remove(&format!("{COPY_NOTE}{namespace}"));
+            self.copies_after_import.remove(&namespace);
             if self.copies.to.remove(&namespace).is_none() {
                 self.check_namespace(&namespace)?;
             }
@@ -116,7 +115,7 @@ impl ClusterState {
             name: namespace.clone(),
             reason,
         };
-        if self.import_of(&namespace).is_some() {
+        if self.imports.get(&namespace).copied().is_some() {
             return Err(refused("it is being imported: try again afterwards".to_owned()));
         }
         if let Some(reason) = home.and_then(|home| self.given_up_text(home)) {
@@ -210,12 +209,7 @@ impl ClusterState {
 
     /// A copied namespace whose actors may live in both regions, if there is one. Its copy may wait for the end of an import.
     pub fn copied_both_ways(&self) -> Option<&String> {
-        let returns = |name: &&String| self.notes.contains_key(&format!("{COPY_NOTE}{name}"));
-        let mut copied = self
-            .copies
-            .to
-            .keys()
-            .chain(self.namespaces.keys().filter(returns));
+        let mut copied = self.copies.to.keys().chain(self.copies_after_import.keys());
         copied.find(|name| self.pinned_to(name).is_none())
     }
 

@@ -5,32 +5,13 @@
 //! Invariant: a region is given up only after each copy of its actors has taken over, or was dropped.
 //! Not here: finding actors without the region (`clinch-client`), asking its nodes whether they run (`clinch`).
 
-use clinch_types::{NodeId, RegionId, ShardId, WallMs, planted};
+use clinch_types::{NodeId, RegionId, ShardId, planted};
 
 use crate::command::{Command, Rejected};
 use crate::node::{NodeRecord, NodeState};
 use crate::regions::RegionView;
 use crate::shrink::Refused;
-use crate::state::{ClusterState, SPLIT_NOTE, TokenKind, TokenRecord};
-
-/// The note of a barred node. It is among the tokens, which every layout has.
-fn barred_note(node: NodeId) -> String {
-    format!("barred-{}", node.0)
-}
-
-impl Command {
-    /// Keeps a node of a lost region out for good. Unlike a removal, this leaves the copies of the region to be promoted.
-    pub fn bar(node: NodeId) -> Self {
-        let token = TokenRecord {
-            kind: TokenKind::Publishable,
-            namespace: None,
-            hash: [0; 32],
-            created: WallMs(0),
-        };
-        let id = barred_note(node);
-        Self::PutToken { id, token }
-    }
-}
+use crate::state::ClusterState;
 
 /// What becomes of the namespaces that have actors in a region when it is given up.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -55,8 +36,7 @@ impl ClusterState {
 
     /// Whether a node can never take part again: it was removed, or a quorum recovery has gone on without its region.
     pub fn is_barred(&self, node: NodeId) -> bool {
-        self.nodes.get(&node).is_some_and(|record| record.state.is_gone())
-            || self.tokens.contains_key(&barred_note(node))
+        self.nodes.get(&node).is_some_and(|record| record.state.is_gone()) || self.barred.contains(&node)
     }
 
     /// Whether a region had shards, and all its nodes were removed.
@@ -198,7 +178,7 @@ impl ClusterState {
     /// Refuses a command that puts something into a region that was given up.
     pub(crate) fn check_not_given_up(&self, command: &Command) -> Result<(), Rejected> {
         let region = match command {
-            Command::Join { record } if self.tokens.contains_key(&barred_note(record.id)) => {
+            Command::Join { record } if self.barred.contains(&record.id) => {
                 let (node, state) = (record.id, NodeState::Replaced);
                 return Err(Rejected::Gone { node, state });
             }
@@ -238,8 +218,8 @@ impl ClusterState {
         if given_up.is_empty() {
             return;
         }
-        if let Some(split) = self.split().filter(|split| self.is_shard_given_up(split.from)) {
-            self.tokens.remove(SPLIT_NOTE);
+        if let Some(split) = self.split.filter(|split| self.is_shard_given_up(split.from)) {
+            self.split = None;
             self.shards.remove(&split.to);
             self.table_mut(split.from).0.shards -= 1;
         }

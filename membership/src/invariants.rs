@@ -23,15 +23,6 @@ impl ClusterState {
         if !self.namespaces.contains_key(DEFAULT_NAMESPACE) {
             return Err(format!("there is no namespace {DEFAULT_NAMESPACE:?}"));
         }
-        for (id, token) in &self.tokens {
-            if let Some(name) = &token.namespace
-                && !self.namespaces.contains_key(name)
-            {
-                return Err(format!(
-                    "token {id:?} is for namespace {name:?}, which does not exist"
-                ));
-            }
-        }
         self.check_access()
     }
 

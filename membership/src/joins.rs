@@ -31,14 +31,14 @@ impl Joins<'_> {
     /// The next split of each region that has more nodes than shards. None if the user has chosen their number, or while replicas move.
     pub fn splits(self) -> Vec<SplitForNode> {
         let state = self.0;
-        if crate::Switches(state).under_way().is_some() || state.split().is_some() {
+        if crate::Switches(state).under_way().is_some() || state.split.is_some() {
             return Vec::new();
         }
         if !state.has_regions() {
             return split_alone(state).into_iter().collect();
         }
         let regions = state.each_region();
-        let regions = regions.filter(|region| region.id != state.region || !state.keeps_shard_count());
+        let regions = regions.filter(|region| region.id != state.region || !state.keeps_shard_count);
         let splits = regions.filter_map(|region| {
             let split = split_alone(&state.part(region.id))?;
             let shard = in_block(region.block, split.shard);
@@ -57,7 +57,7 @@ impl Joins<'_> {
 fn split_alone(state: &ClusterState) -> Option<SplitForNode> {
     let (nodes, shards) = (state.placeable().count(), state.shards.len());
     let is_settled = |at: &ShardPlacement| at.actual == at.desired;
-    if state.keeps_shard_count() || shards >= nodes || !state.shards.values().all(is_settled) {
+    if state.keeps_shard_count || shards >= nodes || !state.shards.values().all(is_settled) {
         return None;
     }
     let all = state.shards.keys().copied();

@@ -23,7 +23,6 @@ pub mod limits;
 pub mod load;
 pub mod moves;
 mod node;
-mod notes;
 pub mod placement;
 mod quota;
 mod refound;
@@ -39,22 +38,20 @@ mod state;
 mod switches;
 mod voters;
 
-pub use access::{Access, AccessCommand, AccessKind, AccessToken, Removal};
+pub use access::{Access, AccessCommand, AccessKind, AccessToken, InspectorSecret, Removal};
 pub use backup::BackupSetting;
-pub use command::{Command, Desired, Rejected, Setting};
+pub use command::{Command, Desired, Fact, Rejected, Secret, Setting};
 pub use copies::Copies;
 pub use detector::{Detector, DetectorConfig};
 pub use given_up::Losses;
 pub use imports::{BeginImport, Import};
-pub use layout::{KNOWS_LAYOUTS, LAYOUT_NEWEST};
+pub use layout::{Layouts, Reads};
 pub use node::{NodeRecord, NodeState};
 pub use placement::{Placement, PlacementInput, PlacementNode, place};
 pub use regions::{RegionRecord, RegionView, Regions};
 pub use restore::{Restore, RestoreCommand, RestoreStage};
 pub use shrink::{NodeChange, Refused};
 pub use split::Split;
-pub use state::{
-    ClusterState, DEFAULT_NAMESPACE, NamespaceRecord, Settings, ShardPlacement, TokenKind, TokenRecord,
-};
+pub use state::{ClusterState, DEFAULT_NAMESPACE, NamespaceRecord, Settings, ShardPlacement};
 pub use switches::{SwitchAction, SwitchCommand, Switches};
 pub use voters::{cannot_lose, voters};

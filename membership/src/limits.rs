@@ -27,6 +27,8 @@ pub const SHARDS_MAX: u32 = clinch_types::Slot::COUNT as u32;
 pub const REPLICAS_MAX: u8 = 7;
 /// Maximum number of namespaces.
 pub const NAMESPACES_MAX: usize = 4_000;
+/// Maximum number of namespaces with a limit. Nodes tell each other the size of each.
+pub const LIMITED_NAMESPACES_MAX: usize = 1_024;
 /// Maximum number of tokens.
 pub const TOKENS_MAX: usize = 4_000;
 /// Maximum length of a token id, in bytes.

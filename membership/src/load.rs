@@ -158,7 +158,7 @@ impl Loads {
     /// minutes. If there are several, the busiest one. `None` while a shard is being split. The cluster state accepts
     /// [`Command::BeginSplit`](crate::Command::BeginSplit) for it.
     pub fn split_due(&self, now: Instant, state: &ClusterState) -> Option<ShardId> {
-        if state.split().is_some() {
+        if state.split.is_some() {
             return None;
         }
         let may_split = |shard: ShardId| state.clone().begin_split(shard).is_ok();
@@ -205,7 +205,7 @@ impl Loads {
 
 /// Whether a shard is being split, or replicas or leaderships will move.
 fn is_changing(state: &ClusterState) -> bool {
-    state.split().is_some() || !state.leaders_due().is_empty() || !state.repairs(&BTreeSet::new()).is_empty()
+    state.split.is_some() || !state.leaders_due().is_empty() || !state.repairs(&BTreeSet::new()).is_empty()
 }
 
 /// The load of a node.

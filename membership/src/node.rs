@@ -6,6 +6,7 @@ use bincode::{Decode, Encode};
 use clinch_types::{Incarnation, NodeId, RegionId};
 
 use crate::command::Rejected;
+use crate::layout::Reads;
 use crate::limits;
 
 /// The lifecycle state of a node.
@@ -81,7 +82,7 @@ impl fmt::Display for NodeState {
 }
 
 /// The record of one node in the cluster state.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeRecord {
     /// The permanent node id.
     pub id: NodeId,
@@ -106,16 +107,11 @@ pub struct NodeRecord {
     pub state: NodeState,
     /// The actor types it can run.
     pub actor_types: Vec<String>,
+    /// What its release can read.
+    pub reads: Reads,
 }
 
 impl NodeRecord {
-    /// Whether its release can serve TypeScript actors. Such a node has the prefix of their names among its actor types.
-    pub fn knows_runners(&self) -> bool {
-        self.actor_types
-            .iter()
-            .any(|name| name == clinch_types::hosted::PREFIX)
-    }
-
     /// Checks a record from outside against [`limits`].
     ///
     /// # Errors

@@ -7,7 +7,7 @@ use clinch_types::{ClusterId, NodeId, RegionId, ShardId};
 use crate::copies::Copies;
 use crate::node::NodeState;
 use crate::shrink::Refused;
-use crate::state::{ClusterState, SPLIT_NOTE, ShardPlacement};
+use crate::state::{ClusterState, ShardPlacement};
 
 impl ClusterState {
     /// The state of a new cluster, with everything that this one has and only one of its nodes. All other nodes are removed for
@@ -52,7 +52,7 @@ impl ClusterState {
             self.shards.insert(shard, placement);
         }
         self.release_given_up();
-        self.forget_split_offs();
+        self.split_offs.clear();
         self.cluster = cluster;
         self.restore
             .iter_mut()
@@ -87,8 +87,8 @@ impl ClusterState {
         }
         let first = self.part(region);
         self.shards.retain(|shard, _| first.shards.contains_key(shard));
-        if first.split().is_none() {
-            self.tokens.remove(SPLIT_NOTE);
+        if first.split.is_none() {
+            self.split = None;
         }
         // A promoted namespace must stay pinned: the next promotion could not tell its actors from those that it has written itself.
         let mut homes = std::mem::take(&mut self.regions).homes;

@@ -9,13 +9,11 @@ use std::collections::BTreeMap;
 use bincode::{Decode, Encode};
 use clinch_types::{Homes, NodeId, RegionId, ShardId, WallMs};
 
-use crate::access::Access;
 use crate::command::{Desired, Rejected};
-use crate::copies::Copies;
 use crate::limits;
 use crate::node::NodeRecord;
-use crate::slots;
-use crate::state::{ClusterState, SPLIT_NOTE, Settings};
+use crate::split::Split;
+use crate::state::{ClusterState, Settings};
 
 /// What a cluster knows about its regions besides the first one. Empty until a second region gets shards.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
@@ -134,36 +132,22 @@ impl ClusterState {
         let record = self.regions.others.get(&region);
         let block = record.map_or(0, |record| record.block);
         let inside = |shard: &ShardId| block_of(*shard) == block;
-        let mut tokens = BTreeMap::new();
-        if let (Some(split), Some(note)) = (self.split(), self.tokens.get(SPLIT_NOTE))
-            && inside(&split.from)
-        {
-            let mut note = note.clone();
-            note.hash[..2].fill(0);
-            note.hash[4..6].fill(0);
-            tokens.insert(SPLIT_NOTE.to_owned(), note);
-        }
+        let split = self.split.filter(|split| inside(&split.from)).map(|split| Split {
+            from: local(split.from),
+            to: local(split.to),
+        });
         let (settings, slots) = record.map_or((self.settings, &self.slots), |record| {
             (record.settings, &record.slots)
         });
         let shards = self.shards.iter().filter(|(shard, _)| inside(shard));
         let nodes = self.nodes.iter().filter(|(_, node)| node.region == region);
         Self {
-            cluster: self.cluster,
-            name: String::new(),
-            region,
             version: self.version,
-            settings,
             nodes: nodes.map(|(id, node)| (*id, node.clone())).collect(),
             slots: slots.iter().copied().map(local).collect(),
             shards: shards.map(|(shard, at)| (local(*shard), at.clone())).collect(),
-            namespaces: BTreeMap::new(),
-            tokens,
-            regions: Regions::default(),
-            copies: Copies::default(),
-            access: Access::default(),
-            notes: BTreeMap::new(),
-            restore: None,
+            split,
+            ..Self::empty(self.cluster, region, settings)
         }
     }
 
@@ -413,11 +397,6 @@ pub(crate) fn first_of(shard: ShardId) -> ShardId {
 /// The number of a shard in its region.
 pub(crate) fn local(shard: ShardId) -> ShardId {
     ShardId(shard.0 & 0xffff)
-}
-
-/// Whether the slots are as in a region in which no shard was ever split.
-pub(crate) fn is_initial(shards: u32, table: &[ShardId]) -> bool {
-    table.iter().copied().map(local).eq(slots::initial(shards))
 }
 
 fn is_region_name(name: &str) -> bool {

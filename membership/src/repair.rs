@@ -145,7 +145,7 @@ impl ClusterState {
             !at.actual.is_empty() && added.all(gains)
         };
         changes.retain(|shard, next| is_possible(shard, next));
-        if let Some(split) = self.split() {
+        if let Some(split) = self.split {
             let old = &self.shards[&split.from];
             let next = changes.get(&split.from).cloned().unwrap_or_else(|| Desired {
                 replicas: old.desired.clone(),

@@ -236,10 +236,14 @@ impl ClusterState {
             origin: saved.cluster,
         });
         (self.namespaces, self.copies) = (saved.namespaces, saved.copies);
-        self.tokens.extend(saved.tokens);
+        self.layouts.0.extend(saved.layouts.0);
+        self.runners_since = saved.runners_since.or(self.runners_since);
         self.access.revoked_clients.extend(saved.access.revoked_clients);
         self.access.removed = saved.access.removed;
-        self.notes = saved.notes;
+        (self.imports, self.copies_after_import) = (saved.imports, saved.copies_after_import);
+        (self.namespace_limits, self.switches) = (saved.namespace_limits, saved.switches);
+        self.keeps_shard_count = saved.keeps_shard_count;
+        (self.scoped_secret, self.backup_setting, self.backup_failure) = (None, None, None);
         self.release_given_up();
         let checked = self.check_invariants();
         checked
@@ -283,6 +287,7 @@ impl ClusterState {
             capacity: 1,
             state: NodeState::Replaced,
             actor_types: Vec::new(),
+            reads: Default::default(),
         };
         self.nodes.entry(id).or_insert(absent);
         Ok(ShardPlacement {

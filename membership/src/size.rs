@@ -38,7 +38,7 @@ impl ClusterState {
     /// split or replicas move. The cluster state accepts [`Command::BeginSplit`](crate::Command::BeginSplit) for it.
     pub fn shard_too_large(&self, sizes: &BTreeMap<ShardId, ShardSize>, limit: u64) -> Option<ShardId> {
         let is_settled = |at: &ShardPlacement| at.actual == at.desired;
-        if self.split().is_some() || !self.shards.values().all(is_settled) {
+        if self.split.is_some() || !self.shards.values().all(is_settled) {
             return None;
         }
         let is_due = |(shard, size): &(&ShardId, &ShardSize)| {

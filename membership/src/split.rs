@@ -6,12 +6,12 @@
 //! calls.
 //! Not here: copying the data (`node`), choosing the shard to split.
 
-use clinch_types::{ShardId, Slot, WallMs};
+use clinch_types::{ShardId, Slot};
 
 use crate::command::Rejected;
 use crate::limits;
-use crate::regions::{first_of, is_initial};
-use crate::state::{ClusterState, SPLIT_NOTE, ShardPlacement, TokenKind, TokenRecord};
+use crate::regions::first_of;
+use crate::state::{ClusterState, ShardPlacement};
 
 /// The split under way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,29 +23,9 @@ pub struct Split {
 }
 
 impl ClusterState {
-    /// The split under way.
-    pub fn split(&self) -> Option<Split> {
-        let note = self.tokens.get(SPLIT_NOTE)?;
-        let [a, b, c, d, e, f, g, h, ..] = note.hash;
-        Some(Split {
-            from: ShardId(u32::from_be_bytes([a, b, c, d])),
-            to: ShardId(u32::from_be_bytes([e, f, g, h])),
-        })
-    }
-
     /// Whether a shard has slots, and so actors. The new shard of a split has none until the split ends.
     pub fn has_slots(&self, shard: ShardId) -> bool {
         self.table(shard).1.contains(&shard)
-    }
-
-    /// Whether a shard has ever been split, or is being split. Releases that do not know splits must then get no replicas.
-    pub fn is_split(&self) -> bool {
-        let others = self.regions.others.values();
-        self.is_placed()
-            && (!is_initial(self.settings.shards, &self.slots)
-                || others
-                    .into_iter()
-                    .any(|region| !is_initial(region.settings.shards, &region.slots)))
     }
 
     /// The slots of a shard, in their order.
@@ -92,7 +72,7 @@ impl ClusterState {
         let mut new = Vec::new();
         loop {
             let ahead = self.split_ahead(&has_given);
-            match (self.split(), &ahead[..]) {
+            match (self.split, &ahead[..]) {
                 (_, []) => return Ok(new),
                 // A later split proves its end, too.
                 (Some(Split { from, to }), _) => {
@@ -119,7 +99,7 @@ impl ClusterState {
             .shards
             .get(&from)
             .ok_or(Rejected::UnknownShard { shard: from })?;
-        match self.split() {
+        match self.split {
             Some(split) if split.from == from => return Ok(()),
             Some(split) => {
                 let reason = format!("shard {} is being split, and one is split at a time", split.from);
@@ -152,20 +132,10 @@ impl ClusterState {
             leader: at.leader,
         };
         let to = ShardId(first_of(from).0 + self.table(from).0.shards);
-        let mut hash = [0; 32];
-        hash[..4].copy_from_slice(&from.0.to_be_bytes());
-        hash[4..8].copy_from_slice(&to.0.to_be_bytes());
-        // It cannot be used as a token, since no text with this hash is known.
-        let note = TokenRecord {
-            kind: TokenKind::Publishable,
-            namespace: None,
-            hash,
-            created: WallMs(0),
-        };
-        self.insert_token(SPLIT_NOTE.to_owned(), note)?;
+        self.split = Some(Split { from, to });
         self.table_mut(from).0.shards += 1;
         self.shards.insert(to, placement);
-        self.note_split_off(to);
+        self.split_offs.insert(to);
         Ok(())
     }
 
@@ -174,12 +144,12 @@ impl ClusterState {
         if self.has_slots(to) {
             return Ok(());
         }
-        let split = self.split().filter(|split| split.to == to);
+        let split = self.split.filter(|split| split.to == to);
         let split = split.ok_or(Rejected::UnknownShard { shard: to })?;
         for slot in self.leaving_slots(split.from) {
             self.table_mut(to).1[usize::from(slot.0)] = to;
         }
-        self.tokens.remove(SPLIT_NOTE);
+        self.split = None;
         Ok(())
     }
 }

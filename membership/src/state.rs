@@ -1,13 +1,14 @@
 //! The cluster state, which the control group replicates.
 //!
-//! Invariant: [`ClusterState::check_invariants`] holds after [`ClusterState::new`] and after every accepted command. A
-//! change of the encoding requires a new format; golden bytes in the tests check this.
-//! Not here: the transitions (`apply`).
+//! Invariant: [`ClusterState::check_invariants`] holds after [`ClusterState::new`] and after every accepted command.
+//! Not here: the transitions (`apply`), the bytes (`format`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bincode::{Decode, Encode};
-use clinch_types::{ClusterId, Epoch, NodeId, NodeRoute, RegionId, RouteMap, ShardId, ShardRoute, WallMs};
+use clinch_types::{
+    ClusterId, Epoch, NodeId, NodeRoute, RegionId, RouteMap, ShardId, ShardRoute, Switch, WallMs,
+};
 
 use crate::access::Access;
 use crate::command::{Desired, Rejected};
@@ -17,19 +18,10 @@ use crate::node::NodeRecord;
 use crate::placement::{self, PlacementInput, PlacementNode};
 use crate::regions::Regions;
 use crate::restore::Restore;
+use crate::{BackupSetting, Import, InspectorSecret, Layouts, Split};
 
 /// The namespace that exists from the start.
 pub const DEFAULT_NAMESPACE: &str = "default";
-
-/// The key in the token table under which the secret for inspector tokens is stored. Nodes of releases that do not know
-/// the secret keep it there as a token.
-pub(crate) const INSPECTOR_SECRET: &str = "inspector-secret";
-
-/// The key in the token table for the split under way, kept there for the same reason.
-pub(crate) const SPLIT_NOTE: &str = "shard-split";
-
-/// The key in the token table that marks a cluster which has admitted runners of TypeScript actors.
-pub(crate) const RUNNERS_NOTE: &str = "runners";
 
 /// The state that all nodes of a cluster agree on. Its bytes are those of [`ClusterState::encode`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,18 +44,44 @@ pub struct ClusterState {
     pub shards: BTreeMap<ShardId, ShardPlacement>,
     /// The namespaces (tenants).
     pub namespaces: BTreeMap<String, NamespaceRecord>,
-    /// Notes that earlier releases keep as tokens, such as the split under way. The tokens of users are in [`ClusterState::access`].
-    pub tokens: BTreeMap<String, TokenRecord>,
     /// The other regions with shards. Nodes of regions without shards serve as gateways.
     pub regions: Regions,
     /// Copies of namespaces in other regions.
     pub copies: Copies,
     /// Who may use the cluster.
     pub access: Access,
-    /// Further facts by name, such as the limits of namespaces. Only with layout 7.
-    pub notes: BTreeMap<String, Vec<u8>>,
     /// How far a restore is. `None` in a cluster that was not restored from a backup.
     pub restore: Option<Restore>,
+    /// Which formats the nodes may write.
+    pub layouts: Layouts,
+    /// The nodes that a quorum recovery keeps out for good, although they are not removed.
+    pub barred: BTreeSet<NodeId>,
+    /// The split under way.
+    pub split: Option<Split>,
+    /// The shards whose logs are known to begin with the copy of a split.
+    pub split_offs: BTreeSet<ShardId>,
+    /// Whether the user has chosen the number of shards. More nodes are then no reason for a split in the first region.
+    pub keeps_shard_count: bool,
+    /// When the cluster admitted its first runner of TypeScript actors.
+    pub runners_since: Option<WallMs>,
+    /// The secret from which inspector tokens are derived. `None` before the first request for one.
+    pub inspector_secret: Option<InspectorSecret>,
+    /// The secret that signs scoped tokens. `None` before the first one is issued, and after all were revoked.
+    pub scoped_secret: Option<[u8; 32]>,
+    /// The namespaces whose size is limited, with their limits in bytes.
+    pub namespace_limits: BTreeMap<String, u64>,
+    /// The namespaces that are being imported.
+    pub imports: BTreeMap<String, Import>,
+    /// Those that have had a copy, with the region that gets it back after the import.
+    pub copies_after_import: BTreeMap<String, RegionId>,
+    /// The last switch of each namespace.
+    pub switches: BTreeMap<String, Switch>,
+    /// The time of the cut that a backup has stored last.
+    pub last_backup: Option<WallMs>,
+    /// The automatic backups that an operator has set last: `Some(None)` if that was to turn them off.
+    pub backup_setting: Option<Option<BackupSetting>>,
+    /// Why the automatic backups fail.
+    pub backup_failure: Option<String>,
 }
 
 /// Settings that are chosen when a cluster is created.
@@ -153,30 +171,6 @@ pub struct NamespaceRecord {
     pub created: WallMs,
 }
 
-/// The permissions of a token.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub enum TokenKind {
-    /// Calls to actors. The token may be given to browsers.
-    Publishable,
-    /// Also creating, listing and destroying actors.
-    Secret,
-    /// Also administration of the cluster.
-    Admin,
-}
-
-/// A token without its secret.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct TokenRecord {
-    /// The token's permissions.
-    pub kind: TokenKind,
-    /// The only namespace the token is valid for; `None` means all.
-    pub namespace: Option<String>,
-    /// A cryptographic hash of the secret part. The code that compares it chooses the function.
-    pub hash: [u8; 32],
-    /// When the token was created.
-    pub created: WallMs,
-}
-
 impl ClusterState {
     /// A cluster without nodes.
     ///
@@ -199,32 +193,43 @@ impl ClusterState {
             });
         }
         Ok(Self {
-            cluster,
             name,
+            namespaces: BTreeMap::from([(DEFAULT_NAMESPACE.to_owned(), NamespaceRecord { created: now })]),
+            ..Self::empty(cluster, region, settings)
+        })
+    }
+
+    pub(crate) fn empty(cluster: ClusterId, region: RegionId, settings: Settings) -> Self {
+        Self {
+            cluster,
+            name: String::new(),
             region,
             version: 0,
             settings,
             nodes: BTreeMap::new(),
             slots: Vec::new(),
             shards: BTreeMap::new(),
-            namespaces: BTreeMap::from([(DEFAULT_NAMESPACE.to_owned(), NamespaceRecord { created: now })]),
-            tokens: BTreeMap::new(),
+            namespaces: BTreeMap::new(),
             regions: Regions::default(),
             copies: Copies::default(),
             access: Access::default(),
-            notes: BTreeMap::new(),
             restore: None,
-        })
-    }
-
-    /// The secret from which inspector tokens are derived. `None` before the first request for one.
-    pub fn inspector_secret(&self) -> Option<&[u8; 32]> {
-        self.tokens.get(INSPECTOR_SECRET).map(|token| &token.hash)
-    }
-
-    /// Whether the cluster has ever admitted a runner of TypeScript actors.
-    pub fn has_runners(&self) -> bool {
-        self.tokens.contains_key(RUNNERS_NOTE)
+            layouts: Layouts::default(),
+            barred: BTreeSet::new(),
+            split: None,
+            split_offs: BTreeSet::new(),
+            keeps_shard_count: false,
+            runners_since: None,
+            inspector_secret: None,
+            scoped_secret: None,
+            namespace_limits: BTreeMap::new(),
+            imports: BTreeMap::new(),
+            copies_after_import: BTreeMap::new(),
+            switches: BTreeMap::new(),
+            last_backup: None,
+            backup_setting: None,
+            backup_failure: None,
+        }
     }
 
     /// Whether the shards have been placed.
@@ -305,7 +310,7 @@ impl ClusterState {
 
     /// As [`ClusterState::rebalanced`], with so many replicas of each shard.
     pub(crate) fn rebalanced_to(&self, replicas: u8) -> BTreeMap<ShardId, Desired> {
-        if !self.is_placed() || self.split().is_some() {
+        if !self.is_placed() || self.split.is_some() {
             return BTreeMap::new();
         }
         let mut input = self.placement_input();
@@ -332,7 +337,7 @@ impl ClusterState {
 
     fn leaders_due_alone(&self) -> BTreeMap<ShardId, Desired> {
         let mut input = self.placement_input();
-        if self.split().is_some() {
+        if self.split.is_some() {
             // The new shard is the last one. It follows the owner of the old shard.
             input.shards -= 1;
         }

@@ -1,17 +1,14 @@
 //! Namespaces that change their regions while these run: a planned switch to the copy, and unpinning.
 //!
 //! Invariant: at most one is under way, and meanwhile no shard is split and no region added. The regions of the namespace change in one
-//! step, so it can be cancelled at any stage. Its note stays for ever, because shards have marks with its step.
+//! step, so it can be cancelled at any stage. The last one stays for ever, because shards have marks with its step.
 //! Not here: deciding that a stage is complete (`clinch`).
 
 use bincode::{Decode, Encode};
-use clinch_types::{Capability, RegionId, Switch, SwitchStage, WallMs, codec};
+use clinch_types::{RegionId, Switch, SwitchStage, WallMs};
 
 use crate::apply::shortened;
 use crate::{AccessCommand, ClusterState, Command, Rejected};
-
-/// Layout 9: precedes the name of a namespace. The value is its last [`Switch`].
-const NOTE: &str = "switch/";
 
 /// A change of the switch of a namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -45,13 +42,15 @@ pub struct Switches<'a>(pub &'a ClusterState);
 
 impl<'a> Switches<'a> {
     pub(crate) fn all(self) -> impl Iterator<Item = (&'a str, Switch)> {
-        let notes = self.0.notes.iter();
-        notes.filter_map(|(name, value)| Some((name.strip_prefix(NOTE)?, codec::decode(value).ok()?)))
+        self.0
+            .switches
+            .iter()
+            .map(|(name, switch)| (name.as_str(), *switch))
     }
 
     /// The last switch of a namespace.
     pub fn of(self, namespace: &str) -> Option<Switch> {
-        codec::decode(self.0.notes.get(&format!("{NOTE}{namespace}"))?).ok()
+        self.0.switches.get(namespace).copied()
     }
 
     /// The switch that has not ended, with its namespace.
@@ -84,13 +83,13 @@ impl<'a> Switches<'a> {
         let state = self.0;
         let refuse = |text| Err(Rejected::Switch(text));
         self.check_idle(None)?;
-        if let Some(split) = state.split() {
+        if let Some(split) = state.split {
             return refuse(format!(
                 "shard {} is being split: try again afterwards",
                 split.from
             ));
         }
-        if state.import_of(name).is_some() {
+        if state.imports.get(name).copied().is_some() {
             return refuse(format!(
                 "namespace {name} is being imported: try again afterwards"
             ));
@@ -135,10 +134,6 @@ impl SwitchCommand {
                 name: shortened(name),
             });
         }
-        if !state.supports(Capability::RegionSwitches) {
-            let text = "this needs layout 9: upgrade all nodes, and run `clinch set layout 9`";
-            return Err(Rejected::Switch(text.to_owned()));
-        }
         let last = Switches(state).of(name);
         if last.map_or(0, |last| last.step) != self.after {
             return Ok(());
@@ -167,7 +162,7 @@ impl SwitchCommand {
             (SwitchAction::Cancel, Some(last)) => Switch { step, ..ended(last) },
             (SwitchAction::Cancel, None) => new(SwitchStage::Cancelled, state.region, None),
         };
-        put(state, name, next);
+        state.switches.insert(name.clone(), next);
         Ok(())
     }
 }
@@ -213,11 +208,6 @@ pub(crate) fn cancel_if(state: &mut ClusterState, condition: impl FnOnce(&str, S
         .under_way()
         .map(|(name, switch)| (name.to_owned(), switch));
     if let Some((name, switch)) = found.filter(|(name, switch)| condition(name, *switch)) {
-        put(state, &name, ended(switch));
+        state.switches.insert(name, ended(switch));
     }
-}
-
-fn put(state: &mut ClusterState, name: &str, switch: Switch) {
-    let value = codec::encode(&switch).expect("a few numbers are below the frame limit");
-    state.notes.insert(format!("{NOTE}{name}"), value);
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clinch_membership::{
-    AccessCommand, AccessKind, AccessToken, ClusterState, Command, Rejected, Settings, limits,
+    AccessCommand, AccessKind, AccessToken, ClusterState, Command, Fact, Rejected, Settings, limits,
 };
 use clinch_types::{ClusterId, RegionId, WallMs, codec};
 use proptest::prelude::*;
@@ -12,7 +12,7 @@ const DAY: u64 = 24 * 3600 * 1000;
 
 fn cluster() -> ClusterState {
     let state = ClusterState::new(ClusterId(1), "t", RegionId(0), Settings::default(), WallMs(1)).unwrap();
-    let state = state.apply(Command::set_layout(6, WallMs(2))).unwrap();
+    let state = state.apply(Command::Record(Fact::Layout(6, WallMs(2)))).unwrap();
     state.apply(create("shop")).unwrap()
 }
 
@@ -92,12 +92,6 @@ const GOLDEN: &str = concat!(
     "000000000000000000000000000000000000000000000200000000000101016102010473686f700707070707070707070707",
     "070707070707070707070707070707070707070707040105016e0103776562010473686f70060000",
 );
-
-#[test]
-fn tokens_need_layout_6() {
-    let old = ClusterState::new(ClusterId(1), "t", RegionId(0), Settings::default(), WallMs(1)).unwrap();
-    assert_eq!(old.apply(token("a", None, 4)), Err(Rejected::NeedsLayout6));
-}
 
 #[test]
 fn expired_tokens_go_after_30_days_or_when_their_place_is_needed() {
@@ -204,26 +198,25 @@ fn gateway_with_outdated_admin_tokens_creates_no_token() {
 }
 
 #[test]
-fn namespace_limit_needs_layout_7_keeps_its_bytes_and_ends_with_its_namespace() {
+fn namespace_limit_keeps_its_bytes_and_ends_with_its_namespace() {
     let limit = |name: &str| Command::Access(AccessCommand::LimitNamespace(name.to_owned(), Some(258)));
     let settings = clinch_membership::Settings::default();
     let empty = ClusterState::new(Default::default(), "c", Default::default(), settings, WallMs(1)).unwrap();
     let (name, created) = ("shop".to_owned(), WallMs(3));
     let old = after(empty, [Command::CreateNamespace { name, created }]);
-    assert_eq!(old.apply(limit("shop")), Err(Rejected::NeedsLayout7));
-    let state = after(old, [Command::set_layout(7, WallMs(2)), limit("shop")]);
+    let state = after(old, [Command::Record(Fact::Layout(7, WallMs(2))), limit("shop")]);
     assert!(state.apply(limit("other")).is_err());
     let bytes = state.encode().unwrap();
     assert!(bytes[0] == 7 && bytes.ends_with(b"\x01\x0alimit/shop\x08\0\0\0\0\0\0\x01\x02"));
     assert_eq!(
-        Vec::from_iter(ClusterState::decode(&bytes).unwrap().namespace_limits()),
-        [("shop", 258)]
+        Vec::from_iter(ClusterState::decode(&bytes).unwrap().namespace_limits),
+        [("shop".to_owned(), 258)]
     );
-    assert_eq!(after(state, [begin("shop", 5)]).namespace_limits().count(), 0);
+    assert_eq!(after(state, [begin("shop", 5)]).namespace_limits.len(), 0);
 }
 
 #[test]
-fn scoped_secret_needs_layout_7_is_made_once_keeps_its_bytes_and_is_in_no_backup() {
+fn scoped_secret_is_made_once_keeps_its_bytes_and_is_in_no_backup() {
     let make = |byte| Command::Access(AccessCommand::MakeScopedSecret([byte; 32]));
     let old = ClusterState::new(
         Default::default(),
@@ -233,17 +226,19 @@ fn scoped_secret_needs_layout_7_is_made_once_keeps_its_bytes_and_is_in_no_backup
         WallMs(1),
     )
     .unwrap();
-    assert_eq!(old.apply(make(1)), Err(Rejected::NeedsLayout7));
-    let state = after(old, [Command::set_layout(7, WallMs(2)), make(1), make(2)]);
+    let state = after(
+        old,
+        [Command::Record(Fact::Layout(7, WallMs(2))), make(1), make(2)],
+    );
     let bytes = state.encode().unwrap();
     assert!(bytes[0] == 7 && bytes.ends_with(&[&b"\x01\x0dscoped-secret\x20"[..], &[1; 32]].concat()));
     assert_eq!(
-        ClusterState::decode(&bytes).unwrap().scoped_secret(),
+        ClusterState::decode(&bytes).unwrap().scoped_secret.as_ref(),
         Some(&[1; 32])
     );
-    assert_eq!(state.for_backup(&Default::default()).scoped_secret(), None);
+    assert_eq!(state.for_backup(&Default::default()).scoped_secret.as_ref(), None);
     let renewed = after(state, [Command::Access(AccessCommand::RevokeScoped), make(3)]);
-    assert_eq!(renewed.scoped_secret(), Some(&[3; 32]));
+    assert_eq!(renewed.scoped_secret.as_ref(), Some(&[3; 32]));
 }
 
 #[test]
@@ -272,15 +267,27 @@ fn import_of_a_namespace_keeps_its_bytes_and_is_not_changed_by_late_commands() {
         import,
     }));
     let open = |version| Command::Access(AccessCommand::EndImport("shop".into(), Version(version)));
-    assert_eq!(old.apply(close.clone()), Err(Rejected::NeedsLayout7));
-    let closed = after(old, [Command::set_layout(7, WallMs(2)), close.clone(), open(8)]);
+    let closed = after(
+        old,
+        [
+            Command::Record(Fact::Layout(7, WallMs(2))),
+            close.clone(),
+            open(8),
+        ],
+    );
     let bytes = closed.encode().unwrap();
     assert!(bytes.ends_with(&[&b"\x01\x0bimport/shop\x18\x07"[..], &[0; 15], &[9], &[0; 7]].concat()));
     assert_eq!(
-        ClusterState::decode(&bytes).unwrap().import_of("shop"),
+        ClusterState::decode(&bytes).unwrap().imports.get("shop").copied(),
         Some(import)
     );
-    assert_eq!(after(closed.clone(), [begin("shop", 5)]).import_of("shop"), None);
+    assert_eq!(
+        after(closed.clone(), [begin("shop", 5)])
+            .imports
+            .get("shop")
+            .copied(),
+        None
+    );
     let opened = after(closed, [open(9), close]);
-    assert!(opened.import_of("shop").is_none() && opened.serves_namespace("shop"));
+    assert!(opened.imports.get("shop").copied().is_none() && opened.serves_namespace("shop"));
 }

@@ -16,6 +16,7 @@ fn record(id: u64) -> NodeRecord {
         capacity: 1,
         state: NodeState::Up,
         actor_types: Vec::new(),
+        reads: Default::default(),
     }
 }
 

@@ -1,13 +1,14 @@
-//! A cluster has a layout only while all of its nodes can read it.
+//! A cluster has a layout only while all of its members can read it.
 
-use clinch_membership::{ClusterState, Command, KNOWS_LAYOUTS, NodeRecord, NodeState, Rejected, Settings};
+use clinch_membership::{ClusterState, Command, Fact, NodeRecord, NodeState, Reads, Rejected, Settings};
 use clinch_types::{ClusterId, Incarnation, NodeId, RegionId, WallMs};
 
-fn join(id: u64, incarnation: u64, is_new_release: bool) -> Command {
+/// The start of a node whose release reads this layout. Its time is also its incarnation.
+fn join(id: u64, time: u64, layout: u8) -> Command {
     let record = NodeRecord {
         id: NodeId(id),
         storage_id: id.into(),
-        incarnation: Incarnation(incarnation),
+        incarnation: Incarnation(time),
         address: format!("10.0.0.{id}:7000"),
         gateway: None,
         zone: String::new(),
@@ -15,72 +16,70 @@ fn join(id: u64, incarnation: u64, is_new_release: bool) -> Command {
         code_version: 1,
         capacity: 1,
         state: NodeState::Up,
-        actor_types: is_new_release
-            .then(|| KNOWS_LAYOUTS[0].to_owned())
-            .into_iter()
-            .collect(),
+        actor_types: Vec::new(),
+        reads: Reads {
+            layout,
+            since: WallMs(time),
+        },
     };
     Command::Join { record }
 }
 
-#[test]
-fn layout_6_waits_for_the_last_node_and_then_keeps_earlier_releases_out() {
-    let earlier = |id| {
-        Err(Rejected::EarlierRelease {
-            node: NodeId(id),
-            layout: 6,
-        })
-    };
-    let raise = || Command::set_layout(6, WallMs(2));
-    let state = ClusterState::new(ClusterId(1), "t", RegionId(0), Settings::default(), WallMs(1)).unwrap();
-    let state = state
-        .apply(join(1, 1, true))
-        .unwrap()
-        .apply(join(2, 1, false))
-        .unwrap();
-    assert_eq!(state.apply(raise()), earlier(2));
+fn raise(layout: u8, time: u64) -> Command {
+    Command::Record(Fact::Layout(layout, WallMs(time)))
+}
 
-    let state = state.apply(join(2, 2, true)).unwrap().apply(raise()).unwrap();
-    assert_eq!(state.apply(join(3, 1, false)), earlier(3));
-    assert_eq!(state.apply(join(2, 3, false)), earlier(2));
-    let id = "layout-6".to_owned();
-    assert!(state.apply(Command::RemoveToken { id }).unwrap().layout() >= 6);
+fn after(commands: impl IntoIterator<Item = Command>) -> ClusterState {
+    let state = ClusterState::new(ClusterId(1), "t", RegionId(0), Settings::default(), WallMs(1)).unwrap();
+    let apply = |state: ClusterState, command| state.apply(command).unwrap();
+    let state = commands.into_iter().fold(state, apply);
+    ClusterState::decode(&state.encode().unwrap()).unwrap()
 }
 
 #[test]
-fn layout_includes_6_and_keeps_earlier_releases_from_the_cluster_and_its_backups() {
-    keeps_earlier_releases_away(7, 6);
-    keeps_earlier_releases_away(8, 8);
+fn layout_waits_for_the_last_member_and_then_keeps_earlier_releases_from_the_cluster_and_its_backups() {
+    for layout in [9, 10] {
+        let earlier = |id| {
+            let node = NodeId(id);
+            Err(Rejected::EarlierRelease { node, layout })
+        };
+        let state = after([join(1, 1, layout), join(2, 1, layout - 1)]);
+        assert_eq!(state.apply(raise(layout, 2)), earlier(2));
+        let barred = state.apply(Command::Record(Fact::Barred(NodeId(2)))).unwrap();
+        assert!(barred.apply(raise(layout, 2)).is_ok());
+
+        let state = after([join(1, 1, layout), join(2, 2, layout), raise(layout, 2)]);
+        assert_eq!(state.apply(join(3, 1, layout - 1)), earlier(3));
+        assert_eq!(state.apply(join(2, 3, layout - 1)), earlier(2));
+        let saved = state.for_backup(&Default::default()).encode().unwrap();
+        assert_eq!(saved[0], layout, "no earlier release reads this format");
+        assert_eq!(ClusterState::decode(&saved).unwrap().layouts, state.layouts);
+    }
 }
 
-fn keeps_earlier_releases_away(layout: u8, format: u8) {
-    let earlier = |id| {
-        Err(Rejected::EarlierRelease {
-            node: NodeId(id),
-            layout,
-        })
+#[test]
+fn time_of_a_release_survives_restarts_and_begins_again_after_a_downgrade() {
+    let since = |starts: &[(u64, u8)]| {
+        let state = after(starts.iter().map(|(time, layout)| join(1, *time, *layout)));
+        state.nodes[&NodeId(1)].reads.since.0
     };
-    let raise = || Command::set_layout(layout, WallMs(2));
-    let state = ClusterState::new(ClusterId(1), "t", RegionId(0), Settings::default(), WallMs(1)).unwrap();
-    let state = state.apply(join(1, 1, true)).unwrap();
-    assert_eq!(state.apply(raise()), earlier(1));
+    assert_eq!(since(&[(1, 9), (2, 10), (3, 10)]), 2);
+    assert_eq!(since(&[(1, 9), (2, 10), (3, 9), (4, 10), (5, 10)]), 4);
+}
 
-    let mut record = state.nodes[&NodeId(1)].clone();
-    record.incarnation = Incarnation(2);
-    record
-        .actor_types
-        .push(KNOWS_LAYOUTS[usize::from(layout - 6)].to_owned());
-    let state = state
-        .apply(Command::Join { record })
-        .unwrap()
-        .apply(raise())
-        .unwrap();
-    assert!(state.layout() >= 6);
-    assert_eq!(state.apply(join(2, 1, true)), earlier(2));
-    let id = format!("layout-{layout}");
-    assert_eq!(state.apply(Command::RemoveToken { id }).unwrap().layout(), layout);
-
-    let saved = state.for_backup(&Default::default()).encode().unwrap();
-    assert_eq!(saved[0], format, "no earlier release reads this format");
-    assert_eq!(ClusterState::decode(&saved).unwrap().layout(), layout);
+#[test]
+fn time_of_literal_keys_is_that_of_the_first_layout_with_them() {
+    let since = |raises: &[(u8, u64)]| {
+        let state = after(
+            raises
+                .iter()
+                .map(|(layout, time)| raise(*layout, *time))
+                .chain([join(1, 1, 10)]),
+        );
+        state.layouts.literal_keys_since().map(|since| since.0)
+    };
+    assert_eq!(since(&[(7, 1)]), None);
+    assert_eq!(since(&[(7, 1), (9, 2), (9, 3), (10, 4)]), Some(2));
+    assert_eq!(since(&[(8, 1), (9, 2)]), Some(1));
+    assert_eq!(since(&[(10, 1)]), Some(1));
 }

@@ -29,6 +29,7 @@ fn record(id: u64, capacity: u32, code_version: u32) -> NodeRecord {
         capacity,
         state: NodeState::Up,
         actor_types: Vec::new(),
+        reads: Default::default(),
     }
 }
 
@@ -193,7 +194,7 @@ fn nothing_is_swapped_while_something_else_changes_or_a_load_is_unknown() {
     assert_eq!(due(&with(&state, moving), &busy), None, "a shard lacks a replica");
     let shard = ShardId(0);
     let splitting = with(&state, Command::BeginSplit { shard });
-    let to = splitting.split().unwrap().to;
+    let to = splitting.split.unwrap().to;
     let voters = splitting.shards[&to].desired.clone();
     let splitting = with(&splitting, Command::SetActual { shard: to, voters });
     let more: Vec<u32> = busy.iter().copied().chain([0]).collect();
@@ -280,7 +281,7 @@ fn the_largest_shard_above_the_limit_is_split_if_that_helps() {
     let shard = ShardId(1);
     let splitting = with(&state, Command::BeginSplit { shard });
     assert_eq!(due(&splitting, &sizes), None, "one shard is split at a time");
-    let new = splitting.split().unwrap().to;
+    let new = splitting.split.unwrap().to;
     let unsettled = with(&splitting, Command::FinishSplit { shard: new });
     assert_eq!(
         due(&unsettled, &sizes),

@@ -21,6 +21,7 @@ fn record(id: u64) -> NodeRecord {
         capacity: 1,
         state: NodeState::Up,
         actor_types: Vec::new(),
+        reads: Default::default(),
     }
 }
 
@@ -362,7 +363,7 @@ proptest! {
                 Change::Split(pick) => {
                     let shard = ShardId(pick.index(state.shards.len()) as u32);
                     let split = settled(&with(&state, Command::BeginSplit { shard }));
-                    let to = split.split().unwrap().to;
+                    let to = split.split.unwrap().to;
                     (with(&split, Command::FinishSplit { shard: to }), vec![], None)
                 }
             };

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use clinch_membership::{
-    AccessCommand, AccessKind, AccessToken, ClusterState, Command, KNOWS_LAYOUTS, NodeRecord, NodeState,
-    Rejected, RestoreCommand, Settings,
+    AccessCommand, AccessKind, AccessToken, ClusterState, Command, Fact, NodeRecord, NodeState, Rejected,
+    RestoreCommand, Settings,
 };
 use clinch_types::{ClusterId, Incarnation, NodeId, RegionId, ShardId, WallMs, codec};
 
@@ -37,10 +37,14 @@ fn cluster(id: u128, regions: &[u16]) -> ClusterState {
             code_version: 0,
             capacity: 1,
             state: NodeState::Up,
-            actor_types: vec![KNOWS_LAYOUTS[0].to_owned()],
+            actor_types: Vec::new(),
+            reads: clinch_membership::Reads {
+                layout: 10,
+                since: WallMs(1),
+            },
         },
     });
-    after(state, joins.chain([Command::set_layout(6, WallMs(2))]))
+    after(state, joins.chain([Command::Record(Fact::Layout(6, WallMs(2)))]))
 }
 
 /// Two regions, a namespace that is pinned to the second one, a token, a finished split and one under way.
@@ -80,7 +84,7 @@ fn old() -> ClusterState {
         Command::BeginSplit { shard: ShardId(0) },
         Command::FinishSplit { shard: ShardId(2) },
         Command::BeginSplit { shard: ShardId(1) },
-        Command::note_backup(WallMs(8)),
+        Command::Record(Fact::Backup(WallMs(8))),
     ];
     after(cluster(1, &[0, US.0]), commands)
 }
@@ -130,7 +134,7 @@ fn restore_brings_slots_regions_and_namespaces_and_neither_a_split_nor_a_secret(
         [0, 1, 2, 65536, 65537]
     );
     assert_eq!(
-        (new.split(), new.inspector_secret(), new.last_backup()),
+        (new.split, new.inspector_secret, new.last_backup),
         (None, None, None)
     );
     assert!(!saved(&[]).windows(32).any(|bytes| bytes == [9; 32]));

@@ -20,7 +20,8 @@ fn record(id: u64) -> NodeRecord {
         code_version: 1,
         capacity: 1,
         state: NodeState::Up,
-        actor_types: clinch_membership::KNOWS_LAYOUTS.map(String::from).into(),
+        actor_types: Vec::new(),
+        reads: Default::default(),
     }
 }
 
@@ -65,7 +66,7 @@ fn finish(state: &ClusterState, shard: u32) -> Result<ClusterState, String> {
 fn the_new_shard_gets_half_of_the_slots_in_one_step_at_the_end() {
     let before = formed(2);
     let begun = begin(&before, 1).unwrap();
-    let split = begun.split().unwrap();
+    let split = begun.split.unwrap();
     assert_eq!((split.from, split.to), (ShardId(1), ShardId(2)));
     assert_eq!(begun.slots, before.slots, "calls go where they went before");
     assert_eq!(
@@ -80,8 +81,7 @@ fn the_new_shard_gets_half_of_the_slots_in_one_step_at_the_end() {
     let count = |shard| done.slots.iter().filter(|at| **at == ShardId(shard)).count();
     assert_eq!([count(0), count(1), count(2)], [512, 256, 256]);
     assert_eq!(done.slots[usize::from(Slot::COUNT) - 1], ShardId(2));
-    assert_eq!(done.split(), None);
-    assert!(done.is_split() && begun.is_split() && !before.is_split());
+    assert_eq!(done.split, None);
     assert_eq!(
         finish(&done, 2).as_ref(),
         Ok(&done),
@@ -125,7 +125,7 @@ fn nothing_moves_for_balance_while_a_shard_is_split() {
 
 fn begin_and_finish(state: &ClusterState) -> ClusterState {
     let begun = begin(state, 0).unwrap();
-    let to = begun.split().unwrap().to.0;
+    let to = begun.split.unwrap().to.0;
     finish(&begun, to).unwrap()
 }
 
@@ -137,7 +137,7 @@ fn the_largest_shard_is_split_until_each_node_can_own_one() {
         assert_eq!(shard, ShardId(expected));
         let begun = begin(&state, shard.0).unwrap();
         assert_eq!(Joins(&begun).splits(), [], "one at a time");
-        let to = begun.split().unwrap().to.0;
+        let to = begun.split.unwrap().to.0;
         let done = finish(&begun, to).unwrap();
         assert_eq!(Joins(&done).splits(), [], "its group has not formed");
         state = form(done);
@@ -155,7 +155,7 @@ fn joined(state: ClusterState, nodes: impl IntoIterator<Item = u64>) -> ClusterS
 fn settled(mut state: ClusterState) -> ClusterState {
     while let Some(split) = Joins(&state).splits().into_iter().find(|split| !split.may_wait) {
         let begun = begin(&state, split.shard.0).unwrap();
-        state = form(finish(&begun, begun.split().unwrap().to.0).unwrap());
+        state = form(finish(&begun, begun.split.unwrap().to.0).unwrap());
     }
     let (base, shards) = (state.version, state.repairs(&BTreeSet::new()));
     form(state.apply(Command::SetDesired { base, shards }).unwrap())
@@ -209,30 +209,13 @@ fn split_that_waits_is_due_when_replicas_have_moved_and_an_owner_is_busy() {
     assert_eq!((owners.len(), due(&state, 500)), (4, None));
 }
 
-/// Nodes of earlier releases keep the split under way as a token that they do not know.
 #[test]
-fn the_token_table_protects_the_split_under_way() {
-    let begun = begin(&formed(2), 0).unwrap();
-    let (id, token) = begun.tokens.first_key_value().unwrap();
-    let remove = Command::RemoveToken { id: id.clone() };
-    assert_eq!(begun.apply(remove).as_ref(), Ok(&begun));
-    let put = Command::PutToken {
-        id: id.clone(),
-        token: token.clone(),
-    };
-    assert!(begun.apply(put).is_err());
-}
-
-/// Existing clusters contain the name of this note.
-#[test]
-fn new_shard_is_noted_with_layout_8_until_the_cluster_begins_again() {
-    assert!(begin(&formed(2), 0).unwrap().notes.is_empty());
-    let state = formed(2).apply(Command::set_layout(8, WallMs(2))).unwrap();
+fn new_shard_is_noted_until_the_cluster_begins_again() {
+    let state = formed(2);
     let state = finish(&begin(&state, 0).unwrap(), 2).unwrap();
-    assert!(state.notes["split-off/2"].is_empty());
-    assert!(state.is_split_off(ShardId(2)) && !state.is_split_off(ShardId(0)));
+    assert!(state.split_offs.contains(&ShardId(2)) && !state.split_offs.contains(&ShardId(0)));
     let state = state.refounded(NodeId(1), ClusterId(2), |_| true).unwrap();
-    assert!(!state.is_split_off(ShardId(2)));
+    assert!(!state.split_offs.contains(&ShardId(2)));
 }
 
 #[test]
@@ -248,7 +231,7 @@ fn every_earlier_state_catches_up_with_the_splits_that_its_shards_know() {
             .catch_up_with_splits(|shard, slot| last.slots[usize::from(slot.0)] != shard)
             .unwrap();
         assert_eq!(
-            (&state.slots, &state.shards, state.split()),
+            (&state.slots, &state.shards, state.split),
             (&last.slots, &last.shards, None)
         );
     }

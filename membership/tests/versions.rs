@@ -135,6 +135,7 @@ fn record(id: u64, incarnation: u64, code_version: u32) -> NodeRecord {
         capacity: 1,
         state: NodeState::Up,
         actor_types: Vec::new(),
+        reads: Default::default(),
     }
 }
 

@@ -29,14 +29,16 @@ pub enum OpenError {
         reason: String,
     },
     /// Another version of Clinch has written the directory. Its content is unchanged.
-    #[error("{dir} has data of layout {found}, this version of Clinch reads layout {ours}")]
+    #[error(
+        "{dir} has data of layout {found}, this version of Clinch reads the layouts {} to {}: start it with the release that has written it",
+        crate::layout::FIRST,
+        clinch_types::LAYOUT_NEWEST
+    )]
     Layout {
         /// The directory.
         dir: String,
         /// The layout of the directory.
         found: String,
-        /// The layout that this version can read.
-        ours: &'static str,
     },
     /// The options are invalid or contradict each other.
     #[error("storage options: {0}")]

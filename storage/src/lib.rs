@@ -59,5 +59,5 @@ pub use snapshot::{ReceivedSnapshot, SnapshotData, SnapshotSink, SnapshotSource}
 pub use storage::Storage;
 #[cfg(any(test, feature = "test-util"))]
 pub use store::DiskStore;
-pub use store::{Engine, FileStore, KeyWrite, MemStore, SledStore, StateStore};
+pub use store::{Engine, FileStore, KeyWrite, MemStore, StateStore};
 pub use superseded::SUPERSEDED;

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
-use clinch_types::{Capability, codec};
+use clinch_types::codec;
 use openraft::storage::RaftLogStorageExt as _;
 
 use crate::disk::Disk;
@@ -20,14 +20,14 @@ use crate::log::{Log, Stored, segment};
 use crate::node_meta::NodeMeta;
 use crate::raft::{Entry, LogId};
 use crate::wire::{LogIdWire, payload_len};
-use crate::{GroupId, OpenError, Space, Storage, StorageOptions, layout, metric_names, place};
+use crate::{GroupId, OpenError, Space, Storage, StorageOptions, metric_names, place};
 
 /// Keys in the metadata of the node.
 const HAS_PEERS: &str = "is-replicated";
-/// Set with any loss. Release 0.1.1 does not know [`LACKING`], and goes on as after the loss of its disk.
+/// Set with any loss. Without [`LACKING`], it is unknown what is lost.
 const LOST_LOG: &str = "lost-log";
 const LACKING: &str = "lacking-entries";
-/// Set while [`LOST_LOG`] only keeps that release from voting with a log whose files are being replaced.
+/// Earlier releases have set this and [`LOST_LOG`] while they replaced the files of a log that had lost nothing.
 const REPLACING: &str = "replacing-log";
 const YES: &[u8] = &[1];
 
@@ -155,11 +155,7 @@ fn repair(
     let aside = &repair.aside;
     if repair.certainty == Certainty::Proven && repair.lacking.is_empty() {
         tracing::warn!(%damage, aside, "the log is damaged, but no vote or needed entry is lost: writing it anew. Check the disk");
-        if is_noted(meta, HAS_PEERS) && !is_noted(meta, LOST_LOG) {
-            meta.put_all(disk, &[(LOST_LOG, YES), (REPLACING, YES)])?;
-        }
-    } else if !is_noted(meta, HAS_PEERS) || !layout::supports(disk, Capability::LogRepair)? {
-        // The releases of earlier layouts would not read the record.
+    } else if !is_noted(meta, HAS_PEERS) {
         let Some((key, value)) = &options.lose_log_with else {
             return Repair::discard(disk).map(|()| false);
         };
@@ -187,8 +183,7 @@ fn repair(
         lacking.write(disk, meta, false)?;
     }
     metrics::counter!(metric_names::REPAIRS).increment(1);
-    repair.commit(disk)?;
-    end_replacement(disk, meta, true).map(|()| true)
+    repair.commit(disk).map(|()| true)
 }
 
 /// Deletes the note of [`REPLACING`]. An earlier release that has taken it for a loss has not finished the repair.

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use clinch_types::{Capability, fp, limit, planted, step_aside};
+use clinch_types::{fp, limit, planted, step_aside};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -21,7 +21,7 @@ use crate::digest::verification::{Later, Verification};
 use crate::digest::{Digest, GroupDigest, startup};
 use crate::disk::{Disk, HeldDisk};
 use crate::error::Poison;
-use crate::layout::{self, Layout, RegionsMark};
+use crate::layout::{self, RegionsMark};
 use crate::log::remains::Remains;
 use crate::log::{Log, Retention};
 use crate::machine::applied::Applied;
@@ -55,10 +55,7 @@ pub(crate) struct Core {
     pub(crate) meta: Mutex<NodeMeta>,
     /// The damaged segments that a repair has set aside, once they are read.
     pub(crate) remains: Mutex<BTreeMap<String, Remains>>,
-    /// The layout of the directory, as far as this run knows it.
-    pub(crate) layout: Mutex<Layout>,
     pub(crate) regions_mark: RegionsMark,
-    pub(crate) stores_digests: Arc<AtomicBool>,
     pub(crate) condition: Arc<DiskCondition>,
     pub(crate) verification: Verification,
     numbers: AtomicU64,
@@ -130,10 +127,7 @@ impl Core {
             Arc::clone(&self.store),
             self.poison.clone(),
             Arc::clone(&self.waiting),
-            (
-                stored,
-                GroupDigest::new(Arc::clone(&self.stores_digests), digest, stored_digest.is_some()),
-            ),
+            (stored, GroupDigest::new(digest, stored_digest.is_some())),
             lost,
         );
         cell.verification = self.verification.clone();
@@ -178,11 +172,9 @@ impl Storage {
         options.validate()?;
         let poison = Poison::new();
         let (disk, released) = HeldDisk::hold(disk);
+        layout::migrate(&*disk).map_err(OpenError::io("raise the layout"))?;
+        let regions_mark = RegionsMark::read(&*disk).map_err(OpenError::io("read the layout"))?;
         let mut meta = NodeMeta::open(&*disk)?;
-        layout::write_copy(&*disk).map_err(OpenError::io("copy the layout"))?;
-        let layout = Layout::read(&*disk).map_err(OpenError::io("read the layout"))?;
-        let stores_digests =
-            layout::supports(&*disk, Capability::StoredDigests).map_err(OpenError::io("read the layout"))?;
         // Asked only if the log is damaged. A store that is damaged, too, replaces no entries.
         let sound = Mutex::new(BTreeMap::new());
         let stored = |group| {
@@ -207,9 +199,7 @@ impl Storage {
             cells: Mutex::default(),
             meta: Mutex::new(meta),
             remains: Mutex::default(),
-            layout: Mutex::new(layout),
-            regions_mark: RegionsMark::new(layout),
-            stores_digests: Arc::new(stores_digests.into()),
+            regions_mark,
             condition,
             verification: Verification::new(false),
             numbers: AtomicU64::new(0),

@@ -10,7 +10,7 @@ use clinch_types::find::Run;
 
 use crate::{Error, KvEntry};
 
-pub use crate::workflow::entries::{discarded_run, has_cause, unfinished_run};
+pub use crate::workflow::entries::{discarded_run, unfinished_run};
 pub use crate::workflow::view::stored_runs;
 
 /// The committed KV entries of one actor. Reads may block, and turns may be committed between them.

@@ -2,7 +2,7 @@
 //!
 //! Invariant: only namespaces for which the token is valid are searched, and the result passes the same checks as any other address.
 
-use clinch_types::{ActorId, ActorInfo, Capability, Key, Target, code, group};
+use clinch_types::{ActorId, ActorInfo, Key, Target, code, group};
 use http::header::{HeaderMap, SEC_WEBSOCKET_PROTOCOL, USER_AGENT};
 
 use crate::backend::Scope;
@@ -115,7 +115,7 @@ async fn is_literal(
         return Ok(true);
     }
     // Releases before layout 8 took every key as escaped, so an actor from that time may have the data of this client.
-    let Some(since) = runners.supported_since(Capability::LiteralKeys) else {
+    let Some(since) = runners.literal_keys_since() else {
         return Ok(false);
     };
     Ok(find(escaped)

@@ -5,7 +5,7 @@ pub const FIRST: u8 = 32;
 
 /// Whether a number lies among those that nodes use.
 pub fn is_used(kind: u8) -> bool {
-    (FIRST..=STORED).contains(&kind) && ![44, 46, 76, 80, 83, 84, 87].contains(&kind)
+    (FIRST..=CAN_LAYOUT).contains(&kind) && ![44, 46, 76, 80, 83, 84, 87].contains(&kind)
 }
 
 /// Append entries to a log. Heartbeats are appends without entries.
@@ -22,7 +22,7 @@ pub const SNAPSHOT: u8 = 36;
 pub const SNAPSHOT_DONE: u8 = 37;
 /// Ask what the node knows about the sender, and about the groups of both.
 pub const STANDINGS: u8 = 38;
-/// Write a batch to a group, if the receiver leads it. Earlier releases refuse this kind.
+/// Write a batch to a group, if the receiver leads it.
 pub const WRITE: u8 = 39;
 /// Join the cluster, or return to it after a restart.
 pub const JOIN: u8 = 40;
@@ -32,74 +32,66 @@ pub const COMMAND: u8 = 41;
 pub const STATUS: u8 = 42;
 /// Announce that the sender is about to stop.
 pub const LEAVING: u8 = 43;
-/// Ask which groups have no leader that reaches a majority, as far as the node knows. Earlier releases refuse this kind.
+/// Ask which groups have no leader that reaches a majority, as far as the node knows.
 pub const SILENT: u8 = 61;
-/// Ask whether the node can get replicas of shards that exist. Earlier releases refuse this kind.
+/// As [`CAN_SPLIT`]. Only release 0.1.3 sends it.
 pub const CAN_GROW: u8 = 45;
-/// Ask for a snapshot of a group whose state the sender has lost. Earlier releases refuse this kind.
+/// Ask for a snapshot of a group whose state the sender has lost.
 pub const PULL: u8 = 47;
-/// Ask for entries that a damaged log has lost. Releases before 0.1.2 refuse this kind.
+/// Ask for entries that a damaged log has lost.
 pub const ENTRIES: u8 = 85;
-/// Ask the sender of a snapshot where its terms began. Releases before 0.1.2 refuse this kind.
+/// Ask the sender of a snapshot where its terms began.
 pub const TERMS: u8 = 86;
-/// Ask a leader whether its log has the last entries of the sender. Releases before 0.1.2 refuse this kind.
+/// Ask a leader whether its log has the last entries of the sender.
 pub const COMPARE: u8 = 87;
-/// Ask whether the node knows splits of shards. Earlier releases refuse this kind.
+/// Ask whether the node answers, before a split or a move.
 pub const CAN_SPLIT: u8 = 50;
-/// Ask the leader of a group whether the sender is a member. Earlier releases refuse this kind.
+/// Ask the leader of a group whether the sender is a member.
 pub const MEMBER: u8 = 48;
-/// Ask whether the node is still getting the data that it has lost with its disk. Earlier releases refuse this kind.
+/// Ask whether the node is still getting the data that it has lost with its disk.
 pub const RETURNING: u8 = 53;
-/// Ask how busy the shards are that the node owns. Earlier releases refuse this kind.
+/// Ask how busy the shards are that the node owns.
 pub const LOAD: u8 = 49;
-/// Ask how much data the shards have that the node owns. Earlier releases refuse this kind.
+/// Ask how much data the shards have that the node owns.
 pub const SIZES: u8 = 54;
-/// Ask whether the node knows copies of namespaces. If it does, it first keeps earlier releases away from its data directory. Earlier
-/// releases refuse this kind.
+/// As [`CAN_REGIONS`]. Only release 0.1.3 sends it, as the next one.
 pub const CAN_COPIES: u8 = 55;
-/// As [`CAN_COPIES`], for namespaces whose actors may live in both regions. Earlier releases refuse this kind.
+/// As [`CAN_REGIONS`].
 pub const CAN_COPY_BOTH_WAYS: u8 = 60;
-/// Ask the owner of a shard for what it has of copied namespaces. Earlier releases refuse this kind.
+/// Ask the owner of a shard for what it has of copied namespaces.
 pub const COPY: u8 = 56;
-/// Ask the owners of shards how old the copies are that they have. Earlier releases refuse this kind.
+/// Ask the owners of shards how old the copies are that they have.
 pub const COPY_AGES: u8 = 57;
-/// Ask the owner of a shard what a lost region has of a namespace, or what the copy had when it took over. Earlier releases refuse this
-/// kind, as the next one.
+/// Ask the owner of a shard what a lost region has of a namespace, or what the copy had when it took over.
 pub const LOST: u8 = 58;
 /// Delete what a lost region has of a namespace, in the owner of a shard.
 pub const DISCARD: u8 = 59;
-/// Ask whether the node knows regions. If it does, it first keeps earlier releases away from its data directory. Earlier releases
-/// refuse this kind.
+/// Make the node mark its data directory for regions.
 pub const CAN_REGIONS: u8 = 51;
-/// Tell the node that the cluster of the sender counts it as a member. Earlier releases refuse this kind.
+/// Tell the node that the cluster of the sender counts it as a member.
 pub const CLAIM: u8 = 70;
-/// Ask whether the node knows layout 6. If it does, it first keeps earlier releases away from its data directory. Earlier releases refuse
-/// this kind.
-pub const CAN_LAYOUT_6: u8 = 71;
-/// A request or an exchange for a backup or a restore. Earlier releases refuse this kind.
+/// A request or an exchange for a backup or a restore.
 pub const BACKUP: u8 = 72;
-/// Ask about tokens, certificates and the removal of namespaces. Earlier releases refuse this kind.
+/// Ask about tokens, certificates and the removal of namespaces.
 pub const ACCESS: u8 = 73;
-/// Ask for the counters of the overview. Earlier releases refuse this kind.
+/// Ask for the counters of the overview.
 pub const OVERVIEW: u8 = 74;
-/// Ask which release the node runs. Releases before 0.1.1 refuse this kind.
+/// Ask which release the node runs.
 pub const RELEASE: u8 = 75;
-/// The same as [`CAN_LAYOUT_6`], for layout 7. Releases before 0.1.1 refuse this kind.
-pub const CAN_LAYOUT_7: u8 = 77;
-/// The same for layout 8. Releases before 0.1.2 refuse this kind.
-pub const CAN_LAYOUT_8: u8 = 88;
-/// The same for layout 9. Releases before 0.1.3 refuse this kind, as the next one.
+/// Ask whether the node reads layout 9. Its data directory has that from its start.
 pub const CAN_LAYOUT_9: u8 = 89;
 /// A step of a namespace's change of regions, in the owner of a shard.
 pub const SWITCH: u8 = 90;
-/// Ask how many bytes of a shard the node has in its state store. Releases before 0.1.3 refuse this kind.
+/// Ask how many bytes of a shard the node has in its state store.
 pub const STORED: u8 = 91;
-/// Ask for the clock, the disk and the links of the node. Releases before 0.1.1 refuse this kind. From 0.1.3 on, the body is the
-/// cluster id, little-endian.
+/// Ask whether the node reads the layout in the first byte. If the second one is 1, it also marks its data directory with it. The last
+/// release refuses this kind.
+pub const CAN_LAYOUT: u8 = 92;
+/// Ask for the clock, the disk and the links of the node. The body is the cluster id, little-endian.
 pub const HEALTH: u8 = 78;
-/// Ask the node to verify its replica of a group. Releases before 0.1.1 refuse this kind.
+/// Ask the node to verify its replica of a group.
 pub const VERIFY: u8 = 79;
-/// Ask for the addresses at which the node reaches others. Releases before 0.1.2 refuse this kind, as the next one.
+/// Ask for the addresses at which the node reaches others.
 pub const ADDRESSES: u8 = 81;
 /// Ask what the node has of each group, or make it the only member of one.
 pub const RECOVER: u8 = 82;

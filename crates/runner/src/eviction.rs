@@ -1,13 +1,13 @@
 //! How fast the actors leave a runner that stops: Rivet's settings `actor_eviction_*` of a pool.
 //!
-//! On disk, in layout 8: the KV entry `e` of the actor with the pools has them by the name of the pool.
+//! On disk: the KV entry `e` of the actor with the pools has them by the name of the pool.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use clinch_actor::{Error, Kv};
-use clinch_types::{CallError, Capability};
+use clinch_types::CallError;
 
 use crate::pools;
 use crate::runners::Runners;
@@ -82,7 +82,7 @@ impl Runners {
         self.ask_evictions(namespace, None).await
     }
 
-    /// Changes the given settings of a pool that exists. `None` forgets all. Before layout 8, this has no effect.
+    /// Changes the given settings of a pool that exists. `None` forgets all.
     ///
     /// # Errors
     /// When the change cannot be committed.
@@ -102,7 +102,7 @@ impl Runners {
         namespace: &str,
         change: Option<Change>,
     ) -> Result<BTreeMap<String, Eviction>, CallError> {
-        if !self.is_enabled() || !self.supports(Capability::RunnerEviction) {
+        if !self.is_enabled() {
             return Ok(BTreeMap::new());
         }
         let original = Box::pin(async {

@@ -50,7 +50,7 @@ pub use inspect::file::DatabaseFile;
 pub use pools::{Pool, Pools, Serverless, check_pool_name};
 pub use protocol::{Close, Frame, Headers, bare};
 pub use runners::{ActionCodec, ClusterView, NODE_STOP_MAX, Parts, Runners};
-pub use socket::{Connecting, MESSAGE_MAX, SKIP_READY_WAIT};
+pub use socket::{CLIENT_MESSAGE_MAX, Connecting, MESSAGE_MAX, SKIP_READY_WAIT};
 pub use storage::{DEFAULT_POOL, HostedDatabase, creation_input, import};
 pub use tunnel::WINDOW;
 

@@ -12,7 +12,7 @@ use clinch_actor::{BoxFuture, Ctx, Registry};
 use clinch_client::{Recent, Router};
 use clinch_seams::{NodeRng, Tasks};
 use clinch_transport::{Class, Inbound, Refusal, RefusalCode, Transport};
-use clinch_types::{ActorError, CallError, Capability, Clock, NodeId, RegionId, WallMs, codec, hosted, kind};
+use clinch_types::{ActorError, CallError, Clock, NodeId, RegionId, WallMs, codec, hosted, kind};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -24,7 +24,7 @@ use crate::keyed::KeysInUse;
 use crate::pools::{PoolCache, PoolChange, Pools, Serverless, check_pool_name};
 use crate::protocol::{Close, TunnelId};
 use crate::serverless::{Handlers, Requests, Web};
-use crate::socket::{CLIENT_MESSAGE_MAX, Leaving, PIECE_MAX, Sockets, eviction};
+use crate::socket::{Leaving, Sockets, eviction};
 use crate::storage::import::origins::OriginCache;
 use crate::storage::{Record, SocketId};
 use crate::tunnel::Links;
@@ -45,8 +45,8 @@ pub trait ClusterView: Send + Sync + 'static {
     fn has_runners(&self) -> bool;
     /// Records that, if all nodes know runners.
     fn admit_runners(&self) -> BoxFuture<'_, Result<(), ActorError>>;
-    /// When the cluster got this capability, if this node knows that it has it.
-    fn supported_since(&self, capability: Capability) -> Option<WallMs>;
+    /// The time before which every key was read as escaped, if this node knows it.
+    fn literal_keys_since(&self) -> Option<WallMs>;
     /// Whether any node has a Rust actor type of this name.
     fn has_rust_type(&self, name: &str) -> bool;
     /// Whether an operator has drained this node.
@@ -205,22 +205,9 @@ impl Runners {
         c.data::<Weak<Self>>().ok()?.upgrade()
     }
 
-    /// When the cluster got this capability, if this node knows that it has it.
-    pub fn supported_since(&self, capability: Capability) -> Option<WallMs> {
-        self.cluster.supported_since(capability)
-    }
-
-    pub(crate) fn supports(&self, capability: Capability) -> bool {
-        self.supported_since(capability).is_some()
-    }
-
-    /// Most bytes of a message between a client and an actor. Nodes that lack layout 8 drop their link after a much longer one.
-    pub fn client_message_max(&self) -> usize {
-        if self.supports(Capability::LargeClientMessages) {
-            CLIENT_MESSAGE_MAX
-        } else {
-            PIECE_MAX
-        }
+    /// See [`ClusterView::literal_keys_since`].
+    pub fn literal_keys_since(&self) -> Option<WallMs> {
+        self.cluster.literal_keys_since()
     }
 
     pub(crate) fn draw_tunnel(&self) -> TunnelId {

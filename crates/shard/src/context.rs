@@ -12,7 +12,7 @@ use clinch_actor::trouble::Troubles;
 use clinch_actor::{Caller, Registry};
 use clinch_seams::{NodeRng, Tasks};
 use clinch_storage::GroupReader;
-use clinch_types::{Capability, Clock, ClusterId, Homes, NodeId, RegionId, ShardId, WallMs};
+use clinch_types::{Clock, ClusterId, Homes, NodeId, RegionId, ShardId, WallMs};
 use tokio::sync::mpsc;
 
 use crate::{Asked, CrashNotes, EventHub, Finished, ProposerConfig, RemovedNamespaces, ShardThread};
@@ -62,8 +62,6 @@ pub struct Context {
     pub regions: KnownRegions,
     /// Returns the removed namespaces, if this node has a newer cluster state than the given version.
     pub removed_namespaces: Box<dyn Fn(u64) -> Option<RemovedNamespaces> + Send + Sync>,
-    /// Returns whether the cluster has a capability. A new owner may learn it later than the one before.
-    pub capabilities: Box<dyn Fn(Capability) -> bool + Send + Sync>,
     /// Returns since when the cluster runs what is due: 0 unless it was restored. `None` while it is quiet after a restore.
     pub resumed: Box<dyn Fn() -> Option<WallMs> + Send + Sync>,
     /// Decides whether the shard may store more.
@@ -82,10 +80,6 @@ pub struct Context {
 pub(crate) struct Ownership(u64);
 
 impl Context {
-    pub(crate) fn supports(&self, capability: Capability) -> bool {
-        (self.capabilities)(capability)
-    }
-
     /// Begins an ownership.
     pub(crate) fn next_ownership(&self) -> Ownership {
         Ownership(self.next_turn())

@@ -5,7 +5,6 @@
 //! Not here: cluster membership (`membership`), transport of bytes (`transport`), the programming model (`actor`).
 
 mod call;
-mod capability;
 mod clock;
 pub mod codec;
 mod conn;
@@ -19,6 +18,7 @@ mod info;
 mod key;
 pub mod keyed;
 pub mod kind;
+mod layout;
 pub mod limits;
 pub mod pem;
 pub mod probe;
@@ -36,7 +36,6 @@ mod turns;
 pub mod wire;
 
 pub use call::{CallMeta, CallOp, CallReply, Consistency, CreateSpec, Target, Wait};
-pub use capability::Capability;
 pub use clock::{Clock, WallMs};
 pub use conn::{
     ClientContext, ConnId, ConnIdError, ConnItem, ConnKind, ConnReply, HttpBody, HttpReply, HttpRequest,
@@ -51,6 +50,7 @@ pub use ids::{
 };
 pub use info::{ActorInfo, ActorLook, ActorStatus, ActorView, ActorWarning, Crash, ListRequest, ViewReply};
 pub use key::{Key, KeyError, hash_128, slot_of};
+pub use layout::{LAYOUT_NEWEST, LAYOUT_OLDEST, OFF_BEFORE_NEWEST};
 pub use request::{BatchedSend, CallRequest, Dedup, SendBatch};
 pub use response::{CallResponse, Outcome};
 pub use route::{NodeRoute, RouteMap, ShardRoute};

@@ -453,10 +453,7 @@ pub const BUGS: [Bug; 87] = [
     },
     Bug {
         faults: &[Fault::NamespaceRestore],
-        ..bug(
-            "keys-without-causes",
-            "keys for side effects come from counters, ids and random numbers, as in release 0.1.1",
-        )
+        ..bug("keys-without-causes", "keys for side effects are random")
     },
     Bug {
         faults: &[Fault::NamespaceRestore],

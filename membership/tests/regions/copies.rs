@@ -198,7 +198,7 @@ fn the_dead_nodes_of_a_lost_region_are_removed_after_its_copy_has_taken_over() {
         state = apply(&state, remove(&state, node).unwrap().unwrap());
     }
     assert!(state.is_given_up(US) && state.homes().is_given_up(US));
-    assert_eq!(state.split(), None, "its split would block all others");
+    assert_eq!(state.split, None, "its split would block all others");
     assert!(state.repairs(&BTreeSet::new()).is_empty());
     let old_number = state
         .apply(Command::Join {
@@ -266,14 +266,7 @@ fn copy_returns_after_an_import_unless_it_was_dropped_and_its_note_keeps_its_byt
         namespace: name(),
         region,
     };
-    let mut state = apply(&two_regions(), copy(Some(US)));
-    for node in state.nodes.values_mut() {
-        node.actor_types
-            .extend(clinch_membership::KNOWS_LAYOUTS.map(str::to_owned));
-    }
-    for layout in [7, 8] {
-        state = apply(&state, Command::set_layout(layout, WallMs(2)));
-    }
+    let state = apply(&two_regions(), copy(Some(US)));
     let begin = BeginImport {
         namespace: name(),
         region: EU,
@@ -301,8 +294,10 @@ fn barred_nodes_never_join_again_and_their_copy_can_take_over() {
         record.incarnation.0 += 5000;
         let join = Command::Join { record };
         assert!(state.apply(join.clone()).is_ok() && !state.is_barred(node));
-        state = state.apply(Command::bar(node)).unwrap();
-        assert!(state.tokens.contains_key(&format!("barred-{}", node.0)));
+        state = state
+            .apply(Command::Record(clinch_membership::Fact::Barred(node)))
+            .unwrap();
+        assert!(state.barred.contains(&node));
         assert!(state.apply(join).is_err() && state.is_barred(node));
     }
     let (namespace, from) = ("shop".to_owned(), US);

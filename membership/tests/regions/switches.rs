@@ -1,6 +1,6 @@
 //! Namespaces that switch to their copy, or are unpinned.
 
-use clinch_membership::{KNOWS_LAYOUTS, SwitchAction, SwitchCommand, Switches};
+use clinch_membership::{SwitchAction, SwitchCommand, Switches};
 
 use super::copies::copied;
 use super::*;
@@ -23,20 +23,19 @@ fn after(state: &ClusterState, action: SwitchAction) -> ClusterState {
 
 /// `shop` is about to leave `us`.
 fn closing() -> ClusterState {
-    let mut state = copied();
-    let refused = state.apply(command(&state, SwitchAction::To(EU))).unwrap_err();
-    assert!(refused.to_string().contains("clinch set layout 9"), "{refused}");
-    for node in state.nodes.values_mut() {
-        node.actor_types.extend(KNOWS_LAYOUTS.map(str::to_owned));
-    }
-    let state = state.apply(Command::set_layout(9, WallMs(2))).unwrap();
+    let state = copied();
     after(&after(&state, SwitchAction::To(EU)), SwitchAction::Advance)
 }
 
 #[test]
 fn switch_swaps_home_and_copy_and_keeps_its_bytes() {
     let state = closing();
-    assert_eq!(state.notes["switch/shop"], [1, 20, 21, 1, 1, 1, 0]);
+    assert!(
+        state
+            .encode()
+            .unwrap()
+            .ends_with(&[&b"\x0bswitch/shop\x07"[..], &[1, 20, 21, 1, 1, 1, 0]].concat())
+    );
     let split = state
         .apply(Command::BeginSplit { shard: ShardId(0) })
         .unwrap_err();

@@ -11,14 +11,7 @@ fn the_encoded_form_never_changes() {
         expect_nodes: 1,
     });
     state = apply_all(state, [join(1), Command::PlaceInitial]);
-    let token = TokenRecord {
-        kind: TokenKind::Publishable,
-        namespace: None,
-        hash: [9; 32],
-        created: WallMs(2),
-    };
-    let id = "pk".to_owned();
-    state = apply_all(state, [Command::PutToken { id, token }]);
+    state.version += 1;
     state = apply_all(
         state,
         [Command::SetActual {
@@ -26,17 +19,15 @@ fn the_encoded_form_never_changes() {
             voters: vec![NodeId(1)],
         }],
     );
-    let bytes = state.encode().unwrap();
-    // The 1,024 slots of one byte each are replaced by their number.
-    let slots: Vec<u8> = [[0u8; 512], [1u8; 512]].concat();
-    let at = bytes
-        .windows(1024)
-        .position(|window| window == slots)
-        .expect("the slot table");
-    let short = [&bytes[..at], &bytes[at + 1024..]].concat();
-    let hex: String = short.iter().map(|byte| format!("{byte:02x}")).collect();
-    assert_eq!(hex, GOLDEN);
+    // The 1,024 slots of one byte each follow their number.
+    let slots = format!("fb0004{}{}", "00".repeat(512), "01".repeat(512));
+    let golden = GOLDEN.replace("fb0004", &slots);
+    let byte = |at| u8::from_str_radix(&golden[at..at + 2], 16).unwrap();
+    let bytes = Vec::from_iter((0..golden.len()).step_by(2).map(byte));
     assert_eq!(ClusterState::decode(&bytes).unwrap(), state);
+    // The last table has a token that only this test has ever written.
+    let without_token = format!("{}00", golden.split_once("0102706b").unwrap().0);
+    assert_eq!(hex(&state.encode().unwrap()), without_token);
 }
 const GOLDEN: &str = concat!(
     "01070474657374000402010101010165010d31302e302e302e313a373030300114687474703a2f2f31302e302e302e313a36343230",
@@ -44,19 +35,79 @@ const GOLDEN: &str = concat!(
     "090909090909090909090909090909090909090909090909090909090909090902"
 );
 
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Commit 9d212a0e has written these bytes.
 #[test]
-fn the_note_of_a_chosen_shard_count_never_changes() {
+fn fields_that_are_packed_into_tables_keep_their_bytes() {
+    use clinch_membership::{AccessCommand, BackupSetting};
+
     let mut state = cluster(Settings {
         shards: 1,
         replicas: 1,
         expect_nodes: 1,
     });
-    state.keep_shard_count();
-    assert_eq!(
-        Vec::from_iter(state.notes),
-        [("chosen-shards".to_owned(), vec![])]
-    );
+    state.keeps_shard_count = true;
+    let mut record = record(1, 1);
+    record.reads.layout = 9;
+    let setting = BackupSetting {
+        target: "/b".into(),
+        every_s: None,
+        keep_s: 9,
+    };
+    let commands = [
+        Command::Join { record },
+        Command::Record(Fact::Layout(8, WallMs(2))),
+        Command::Record(Fact::Layout(9, WallMs(3))),
+        Command::Record(Fact::Runners(WallMs(4))),
+        Command::Record(Fact::Backup(WallMs(5))),
+        Command::Record(Fact::Barred(NodeId(6))),
+        Command::MakeInspectorSecret {
+            secret: [7; 32],
+            created: WallMs(2),
+        },
+        Command::PlaceInitial,
+        Command::SetActual {
+            shard: ShardId(0),
+            voters: vec![NodeId(1)],
+        },
+        Command::BeginSplit { shard: ShardId(0) },
+        Command::Access(AccessCommand::LimitNamespace("default".into(), Some(258))),
+        Command::Access(AccessCommand::MakeScopedSecret([8; 32])),
+        Command::Access(AccessCommand::SetBackup(Some(setting))),
+        Command::Access(AccessCommand::NoteBackupFailure("/b".into(), Some("full".into()))),
+    ];
+    let state = apply_all(state, commands);
+    for (state, golden) in [
+        (&state, PACKED),
+        (&state.for_backup(&Default::default()), PACKED_SAVED),
+    ] {
+        let bytes = state.encode().unwrap();
+        assert_eq!(hex(&bytes).replace(&"00".repeat(1024), ""), golden);
+        assert_eq!(&ClusterState::decode(&bytes).unwrap(), state);
+    }
 }
+const PACKED: &str = concat!(
+    "07070474657374000e02010101010165010d31302e302e302e313a373030300114687474703a2f2f31302e302e302e313a3634323001610001010106",
+    "07636f756e7465720140086c61796f75742f36086c61796f75742f37086c61796f75742f38086c61796f75742f39fb00040200010101010101010100",
+    "01010764656661756c74fbe80307086261727265642d3600000000000000000000000000000000000000000000000000000000000000000000001069",
+    "6e73706563746f722d73656372657400000707070707070707070707070707070707070707070707070707070707070707020b6c6173742d6261636b",
+    "75700000000000000000000000000000000000000000000000000000000000000000000005086c61796f75742d380000000000000000000000000000",
+    "000000000000000000000000000000000000000002086c61796f75742d39000000000000000000000000000000000000000000000000000000000000",
+    "00000000030772756e6e65727300000000000000000000000000000000000000000000000000000000000000000000040b73686172642d73706c6974",
+    "000000000000000000010000000000000000000000000000000000000000000000000000000000000000000000060e6261636b75702f6661696c7572",
+    "650466756c6c0e6261636b75702f73657474696e67070101022f6200090d63686f73656e2d736861726473000d6c696d69742f64656661756c740800",
+    "000000000001020d73636f7065642d7365637265742008080808080808080808080808080808080808080808080808080808080808080b73706c6974",
+    "2d6f66662f3100",
+);
+const PACKED_SAVED: &str = concat!(
+    "09070474657374000001010100fb00040100000000010764656661756c74fbe80303086c61796f75742d380000000000000000000000000000000000",
+    "000000000000000000000000000000000002086c61796f75742d39000000000000000000000000000000000000000000000000000000000000000000",
+    "00030772756e6e657273000000000000000000000000000000000000000000000000000000000000000000000400000000000000000000020d63686f",
+    "73656e2d736861726473000d6c696d69742f64656661756c74080000000000000102",
+);
 
 /// Nodes of other releases send these bytes.
 #[test]
@@ -72,13 +123,7 @@ fn the_encoded_commands_never_change() {
         incarnation: Some(Incarnation(6)),
         state: NodeState::Down,
     };
-    let token = TokenRecord {
-        kind: TokenKind::Admin,
-        namespace: None,
-        hash: [1; 32],
-        created: WallMs(2),
-    };
-    let (name, id) = ("shop".to_owned(), "pk".to_owned());
+    let name = "shop".to_owned();
     let created = WallMs(7);
     let cases = [
         (join(1), GOLDEN_JOIN),
@@ -100,14 +145,11 @@ fn the_encoded_commands_never_change() {
             "01050302",
         ),
         (Command::CreateNamespace { name, created }, "01060473686f7007"),
+        (Command::Record(Fact::Layout(9, WallMs(3))), GOLDEN_LAYOUT),
         (
-            Command::PutToken {
-                id: id.clone(),
-                token,
-            },
-            GOLDEN_TOKEN,
+            Command::Revoke(Secret::Inspector),
+            "010810696e73706563746f722d736563726574",
         ),
-        (Command::RemoveToken { id }, "010802706b"),
         (
             Command::SetSetting {
                 setting: Setting::Shards(64),
@@ -139,8 +181,7 @@ fn the_encoded_commands_never_change() {
     ];
     for (command, golden) in cases {
         let bytes = codec::encode(&command).unwrap();
-        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(hex, golden, "{command:?}");
+        assert_eq!(hex(&bytes), golden, "{command:?}");
         assert_eq!(codec::decode::<Command>(&bytes).unwrap(), command);
     }
 }
@@ -150,7 +191,8 @@ const GOLDEN_JOIN: &str = concat!(
     "0161000101010107636f756e746572"
 );
 const GOLDEN_SECRET: &str = "010a070707070707070707070707070707070707070707070707070707070707070702";
-const GOLDEN_TOKEN: &str = "010702706b0200010101010101010101010101010101010101010101010101010101010101010102";
+const GOLDEN_LAYOUT: &str =
+    "0107086c61796f75742d390000000000000000000000000000000000000000000000000000000000000000000003";
 
 #[test]
 fn the_largest_state_fits_in_one_frame() {
@@ -180,6 +222,13 @@ fn the_largest_state_fits_in_one_frame() {
             } else {
                 Vec::new()
             },
+            reads: match present {
+                true => Reads {
+                    layout: 10,
+                    since: WallMs(u64::MAX),
+                },
+                false => Reads::default(),
+            },
         };
         node.check().expect("within the limits");
         state.nodes.insert(node.id, node);
@@ -200,15 +249,6 @@ fn the_largest_state_fits_in_one_frame() {
         state
             .namespaces
             .insert(name(i), clinch_membership::NamespaceRecord { created });
-    }
-    for i in 0..limits::TOKENS_MAX {
-        let token = TokenRecord {
-            kind: TokenKind::Secret,
-            namespace: Some(name(i)),
-            hash: [255; 32],
-            created,
-        };
-        state.tokens.insert(name(i), token);
     }
     state.access = largest_access(name);
     for region in 1..limits::REGIONS_MAX as u16 {

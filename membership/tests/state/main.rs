@@ -5,8 +5,8 @@ mod encoding;
 use std::collections::BTreeMap;
 
 use clinch_membership::{
-    ClusterState, Command, Desired, NodeRecord, NodeState, Rejected, Setting, Settings, TokenKind,
-    TokenRecord, limits,
+    ClusterState, Command, Desired, Fact, NodeRecord, NodeState, Reads, Rejected, Secret, Setting, Settings,
+    limits,
 };
 use clinch_types::{ClusterId, Epoch, Incarnation, NodeId, RegionId, ShardId, Slot, WallMs, codec};
 use proptest::prelude::*;
@@ -28,6 +28,7 @@ fn record(id: u64, incarnation: u64) -> NodeRecord {
         capacity: 1,
         state: NodeState::Up,
         actor_types: vec!["counter".to_owned()],
+        reads: Reads::default(),
     }
 }
 
@@ -303,37 +304,15 @@ fn a_settled_cluster_needs_no_rebalance_and_a_grown_one_does() {
 }
 
 #[test]
-fn namespaces_and_tokens_are_checked_and_forgotten_on_request() {
-    let token = TokenRecord {
-        kind: TokenKind::Secret,
-        namespace: Some("shop".to_owned()),
-        hash: [3; 32],
-        created: WallMs(5),
-    };
-    let put = |token: &TokenRecord| Command::PutToken {
-        id: "t1".to_owned(),
-        token: token.clone(),
-    };
+fn namespaces_are_checked() {
     let create = |name: &str| Command::CreateNamespace {
         name: name.to_owned(),
         created: WallMs(5),
     };
     let state = cluster(Settings::default());
     assert!(state.namespaces.contains_key("default"));
-    assert!(matches!(
-        state.apply(put(&token)),
-        Err(Rejected::UnknownNamespace { .. })
-    ));
-    let state = apply_all(state, [create("shop"), put(&token)]);
+    let state = apply_all(state, [create("shop")]);
     assert_eq!(state.apply(create("shop")).unwrap(), state);
-    let admin = TokenRecord {
-        kind: TokenKind::Admin,
-        ..token
-    };
-    assert!(matches!(
-        state.apply(put(&admin)),
-        Err(Rejected::Malformed { .. })
-    ));
     for bad in ["", "a b", "a/b", "ü"] {
         assert!(
             matches!(state.apply(create(bad)), Err(Rejected::Malformed { .. })),
@@ -344,33 +323,21 @@ fn namespaces_and_tokens_are_checked_and_forgotten_on_request() {
         state.apply(create(&"x".repeat(65))),
         Err(Rejected::TooLong { len: 65, max: 64, .. })
     ));
-    let state = apply_all(state, [Command::RemoveToken { id: "t1".to_owned() }]);
-    assert!(state.tokens.is_empty());
 }
 
 #[test]
-fn the_secret_of_inspectors_is_made_once_and_is_no_token_of_anybody() {
+fn the_secret_of_inspectors_is_made_once_and_can_be_revoked() {
     let make = |byte| Command::MakeInspectorSecret {
         secret: [byte; 32],
         created: WallMs(5),
     };
     let state = cluster(Settings::default());
-    assert_eq!(state.inspector_secret(), None);
-    let state = apply_all(state, [make(1)]);
-    assert_eq!(state.inspector_secret(), Some(&[1; 32]));
-    assert_eq!(state.apply(make(2)).unwrap(), state, "the first stays");
-    let (id, token) = state.tokens.first_key_value().expect("the stored secret");
-    let put = Command::PutToken {
-        id: id.clone(),
-        token: TokenRecord {
-            hash: [2; 32],
-            ..token.clone()
-        },
-    };
-    assert!(matches!(state.apply(put), Err(Rejected::Malformed { .. })));
-    // Nodes of any release decode the state this way.
-    let read: ClusterState = ClusterState::decode(&state.encode().unwrap()).unwrap();
-    assert_eq!(read.inspector_secret(), Some(&[1; 32]));
+    let secret = |state: &ClusterState| state.inspector_secret.map(|made| made.secret[0]);
+    assert_eq!(secret(&state), None);
+    let state = apply_all(state, [make(1), make(2)]);
+    assert_eq!(secret(&state), Some(1), "the first stays");
+    let state = apply_all(state, [Command::Revoke(Secret::Inspector), make(3)]);
+    assert_eq!(secret(&state), Some(3));
 }
 
 #[test]
@@ -488,6 +455,10 @@ fn commands() -> impl Strategy<Value = Vec<Command>> {
             let mut record = record(id, incarnation);
             record.capacity = capacity;
             record.storage_id = if disk == 0 { record.storage_id } else { disk };
+            record.reads = Reads {
+                layout: 10 - (incarnation % 3) as u8,
+                since: WallMs(incarnation),
+            };
             if is_new && disk != 0 {
                 record.state = NodeState::Joining;
             }
@@ -510,16 +481,12 @@ fn commands() -> impl Strategy<Value = Vec<Command>> {
             shards: BTreeMap::from([(ShardId(shard), Desired { replicas, leader })]),
         }
     });
-    let kind = prop::sample::select(vec![TokenKind::Publishable, TokenKind::Secret, TokenKind::Admin]);
-    let put = (name(), kind, prop::option::of(name())).prop_map(|(id, kind, namespace)| {
-        let token = TokenRecord {
-            kind,
-            namespace,
-            hash: [1; 32],
-            created: WallMs(1),
-        };
-        Command::PutToken { id, token }
-    });
+    let fact = prop_oneof![
+        (8u8..11, 1u64..9).prop_map(|(layout, time)| Fact::Layout(layout, WallMs(time))),
+        (1u64..9).prop_map(|time| Fact::Runners(WallMs(time))),
+        (1u64..9).prop_map(|time| Fact::Backup(WallMs(time))),
+        (6u64..9).prop_map(|node| Fact::Barred(NodeId(node))),
+    ];
     let setting = prop_oneof![
         (0u32..6).prop_map(Setting::Shards),
         (0u8..9).prop_map(Setting::Replicas),
@@ -533,8 +500,8 @@ fn commands() -> impl Strategy<Value = Vec<Command>> {
         3 => (0u32..6, nodes()).prop_map(|(shard, voters)| Command::SetActual { shard: ShardId(shard), voters }),
         2 => (0u32..6, node()).prop_map(|(shard, leader)| Command::SetLeader { shard: ShardId(shard), leader: NodeId(leader) }),
         1 => name().prop_map(|name| Command::CreateNamespace { name, created: WallMs(3) }),
-        1 => put,
-        1 => name().prop_map(|id| Command::RemoveToken { id }),
+        2 => fact.prop_map(Command::Record),
+        1 => Just(Command::Revoke(Secret::Inspector)),
         1 => any::<u8>().prop_map(|byte| Command::MakeInspectorSecret { secret: [byte; 32], created: WallMs(4) }),
         2 => setting.prop_map(|setting| Command::SetSetting { setting }),
         2 => (0u32..6).prop_map(|shard| Command::BeginSplit { shard: ShardId(shard) }),

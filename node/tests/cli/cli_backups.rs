@@ -93,7 +93,7 @@ fn files_in(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// One node that waits for a restore.
-fn waiting() -> (Nodes, Running) {
+pub(crate) fn waiting() -> (Nodes, Running) {
     let nodes = Nodes::new();
     let node = nodes.start(1, "cluster.await-restore = true");
     nodes.wait_for(1, "/ready", 503, "clinch restore");
@@ -461,6 +461,12 @@ fn a_backup_of_an_earlier_release_is_restored_whole_and_stays_quiet() {
             .then_some(())
     });
     crate::cli_released::has_the_actors_of_layout_6(&gateway);
+    crate::cli_released::key_counts_once(&gateway, None);
+    assert!(
+        crate::cli_support::nodes::curl(&[&format!("{gateway}/cluster")])
+            .1
+            .contains(r#""layout":10"#)
+    );
 }
 
 #[test]

@@ -13,6 +13,9 @@
 //! `patches.tar.gz` (layout 7, with a large state whose pages are patches) and `typescript-patches.tar.gz` (layout 9, with pages that
 //! are a base and a patch, in the store and in the log).
 //!
+//! `three-nodes.tar.gz` is `first.tar.gz` with two more nodes, 100 more in each counter, and a split under way. It has layout 2 and 3, and
+//! `cli_layouts.rs` opens it. `layout-10.tar.gz` is a cluster that has risen from `layout-6.tar.gz`, beside a backup of it.
+//!
 //! `layout-8.tar.gz` has causes: of a paused purchase with a queued approval, and of a schedule.
 //! `page-patches.tar.gz`: layout 8, with an SQL database whose pages have patches, in the store and in the log.
 //!
@@ -94,6 +97,17 @@ fn a_data_directory_with_layout_6_opens_whole() {
         let (_dir, _node, gateway) = start("layout-6.tar.gz", engine);
         has_the_actors_of_layout_6(&gateway);
     }
+}
+
+#[test]
+fn a_data_directory_and_a_backup_with_layout_10_open_whole() {
+    let (dir, _node, gateway) = start("layout-10.tar.gz", None);
+    has_the_actors_of_layout_6(&gateway);
+    let (nodes, _restored) = crate::cli_backups::waiting();
+    let (backup, gateway) = (dir.path().join("d/backup"), nodes.gateway(1));
+    stdout_of(&["restore", backup.to_str().unwrap(), "--gateway", &gateway]);
+    stdout_of(&["resume", "--gateway", &gateway]);
+    has_the_actors_of_layout_6(&gateway);
 }
 
 pub(crate) fn has_the_actors_of_layout_6(gateway: &str) {
@@ -230,50 +244,6 @@ fn a_data_directory_with_tokens_opens_closed_and_whole() {
     assert_eq!(stdout_of(&[&count[..], &["--token", TOKEN]].concat()).trim(), "7");
 }
 
-#[test]
-fn a_cluster_of_an_earlier_release_gets_a_layout_only_by_the_command() {
-    let (dir, node, gateway) = start("split.tar.gz", None);
-    let layout = || std::fs::read_to_string(dir.path().join("d/data/layout")).unwrap();
-    let say = |number: u32| {
-        let url = format!("{gateway}/gateway/chatRoom/action/sendMessage?{MAKE}=long");
-        let text = format!("message {number} ").repeat(100);
-        assert_eq!(curl(&[&url, "-d", &json!({ "args": [text] }).to_string()]).0, 200);
-    };
-    (0..5).for_each(say);
-    assert_eq!(layout(), "3");
-    let refusal = failure_of(&["set", "layout", "5", "--gateway", &gateway], 1);
-    assert!(refusal.contains("layout is 5: choose 6"), "{refusal}");
-    for _again in 0..2 {
-        stdout_of(&["set", "layout", "6", "--gateway", &gateway]);
-    }
-    assert_eq!(layout(), "6 splits");
-    (5..8).for_each(say);
-    let refusal = failure_of(
-        &[
-            "tokens",
-            "issue",
-            "--actor",
-            &"0".repeat(32),
-            "--gateway",
-            &gateway,
-        ],
-        1,
-    );
-    assert!(refusal.contains("clinch set layout 7"), "{refusal}");
-    for (number, reached) in [("7", 7), ("6", 7), ("8", 8), ("7", 8), ("9", 9)] {
-        stdout_of(&["set", "layout", number, "--gateway", &gateway]);
-        assert_eq!(layout(), format!("{reached} splits"));
-    }
-    (8..10).for_each(say);
-    let history = call(&gateway, &["chatRoom", "long", "history"]);
-    assert_eq!(history.matches("message").count(), 1000);
-
-    drop(node);
-    let port = gateway.rsplit(':').next().unwrap().parse().unwrap();
-    let _node = dev(dir.path(), port, Some("again.log"));
-    assert_eq!(call(&gateway, &["chatRoom", "long", "history"]), history);
-}
-
 pub(crate) fn call(gateway: &str, args: &[&str]) -> String {
     let args = [&["actors", "call"], args, &["--gateway", gateway]].concat();
     stdout_of(&args).trim().to_owned()
@@ -307,7 +277,28 @@ fn start(packed: &str, engine: Option<Engine>) -> (TempDir, Running, String) {
     let base = free_base(1);
     let (node, _) = dev(dir.path(), base, Some("node.log"));
     assert!(!folder.join("data/state.damaged-1").exists());
-    (dir, node, format!("http://127.0.0.1:{base}"))
+    let gateway = format!("http://127.0.0.1:{base}");
+    key_counts_once(&gateway, (packed == "tokens.tar.gz").then_some(TOKEN));
+    (dir, node, gateway)
+}
+
+pub(crate) fn key_counts_once(gateway: &str, token: Option<&str>) {
+    let url = format!("{gateway}/gateway/counter/action/increment?{MAKE}=keyed");
+    let token = token.map_or("Authorization:".to_owned(), |token| {
+        format!("Authorization: Bearer {token}")
+    });
+    for _again in 0..2 {
+        let answer = curl(&[
+            &url,
+            "-H",
+            "Idempotency-Key: once",
+            "-H",
+            &token,
+            "-d",
+            r#"{"args":[1]}"#,
+        ]);
+        assert_eq!(answer, (200, r#"{"output":1}"#.to_owned()));
+    }
 }
 
 fn opens_whole(packed: &str, engine: Option<Engine>) {

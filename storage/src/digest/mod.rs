@@ -1,7 +1,7 @@
 //! The digest of a group: the sum of the hashes of all its records. Unlike a checksum of each value, it also shows a record that is missing
 //! or old. See decision 090.
 //!
-//! Invariant: the digest is computed from what was written, and compared with what is read. With layout 7 it is stored ahead of the
+//! Invariant: the digest is computed from what was written, and compared with what is read. It is stored ahead of the
 //! writes that it covers, so it matches after a crash at any write.
 
 mod at_index;
@@ -10,7 +10,6 @@ pub(crate) mod verification;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bincode::{Decode, Encode};
@@ -87,8 +86,6 @@ impl StoredDigest {
 /// The digest of one group in the state store.
 #[derive(Debug, Default)]
 pub(crate) struct GroupDigest {
-    /// Whether the directory has layout 7. Shared by all groups.
-    may_store: Arc<AtomicBool>,
     is_stored: AtomicBool,
     /// [`Digest::bytes`], for readers that must not wait.
     bytes: AtomicU64,
@@ -106,9 +103,8 @@ struct Sums {
 }
 
 impl GroupDigest {
-    pub(crate) fn new(may_store: Arc<AtomicBool>, digest: Option<Digest>, is_stored: bool) -> Self {
+    pub(crate) fn new(digest: Option<Digest>, is_stored: bool) -> Self {
         let new = Self {
-            may_store,
             is_stored: is_stored.into(),
             ..Self::default()
         };
@@ -133,15 +129,11 @@ impl GroupDigest {
 
     /// Whether the store could have the digest, and does not.
     pub(crate) fn is_missing(&self) -> bool {
-        self.may_store.load(Ordering::Acquire)
-            && !self.is_stored.load(Ordering::Relaxed)
-            && self.get().is_some()
+        !self.is_stored.load(Ordering::Relaxed) && self.get().is_some()
     }
 
     fn stored(&self, digest: Option<Digest>) -> Option<StoredDigest> {
-        let stored = digest
-            .filter(|_| self.may_store.load(Ordering::Acquire))
-            .map(StoredDigest::of);
+        let stored = digest.map(StoredDigest::of);
         self.is_stored.store(stored.is_some(), Ordering::Relaxed);
         stored
     }

@@ -14,7 +14,7 @@ use std::time::UNIX_EPOCH;
 
 use super::{Disk, DiskFile};
 use crate::OpenError;
-use crate::layout::{self, Layout};
+use crate::layout;
 use crate::place::FileIdentity;
 
 const LOCK: &str = "lock";
@@ -227,13 +227,13 @@ fn check_layout(dir: &Path) -> Result<(), OpenError> {
         found => found.map_err(OpenError::io(format!("read {}", path.display())))?,
     };
     // After a power failure the file may have its length but no content.
+    let oldest = clinch_types::LAYOUT_OLDEST.to_string();
     let found = match found.trim_matches(|c: char| c.is_whitespace() || c == '\0') {
         // The first layout had no version file. Without data this is a first start, perhaps after an interrupted one.
         "" if dir.join(crate::log::segment::DIR).exists() => "1",
         "" => {
-            std::fs::write(&path, Layout::Ordinary.number())
-                .map_err(OpenError::io(format!("write {}", path.display())))?;
-            Layout::Ordinary.number()
+            std::fs::write(&path, &oldest).map_err(OpenError::io(format!("write {}", path.display())))?;
+            &oldest
         }
         found => found,
     };
@@ -241,7 +241,6 @@ fn check_layout(dir: &Path) -> Result<(), OpenError> {
         return Err(OpenError::Layout {
             dir: dir.display().to_string(),
             found: found.to_owned(),
-            ours: Layout::KNOWN,
         });
     }
     // An earlier start may have ended between its write and its sync.
@@ -360,13 +359,14 @@ mod tests {
             "6",
             "6 copies redb",
             "7 splits runners",
+            "10 regions",
         ] {
             std::fs::write(dir.path().join(layout::FILE), layout).unwrap();
             drop(FileDisk::open(dir.path()).expect("its own, in a cluster with splits, regions or copies"));
         }
         std::fs::create_dir(dir.path().join("log")).unwrap();
         for (written, found) in [
-            (Some("10"), "layout 10"),
+            (Some("11"), "layout 11"),
             (Some("5 regions"), "layout 5 regions"),
             (Some("2 other"), "layout 2 other"),
             (None, "layout 1"),
@@ -378,7 +378,7 @@ mod tests {
             }
             let error = FileDisk::open(dir.path()).unwrap_err().to_string();
             assert!(
-                error.contains(found) && error.contains("2, 3, 4, 5, 6, 7, 8 and 9"),
+                error.contains(found) && error.contains("layouts 2 to 10"),
                 "{error}"
             );
         }

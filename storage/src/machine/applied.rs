@@ -27,7 +27,7 @@ struct AppliedWire {
 }
 
 impl Applied {
-    /// Only layout 7 has the digest, behind the other fields.
+    /// The digest follows the other fields. A store that is not verified has none, nor has one of an early release.
     pub(crate) fn encode_with(&self, digest: Option<&StoredDigest>) -> Result<Vec<u8>, WireError> {
         let wire = AppliedWire {
             log_id: self.log_id.map(LogIdWire::from),

@@ -327,10 +327,7 @@ fn redo(core: &Core, group: GroupId) -> Result<(), OpenError> {
         Arc::clone(&core.store),
         core.poison.clone(),
         Arc::clone(&core.waiting),
-        (
-            Applied::default(),
-            GroupDigest::new(Arc::clone(&core.stores_digests), None, false),
-        ),
+        (Applied::default(), GroupDigest::new(None, false)),
         false,
     );
     tracing::info!(%group, "finishing the install of a snapshot that a crash interrupted");

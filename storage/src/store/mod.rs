@@ -21,7 +21,7 @@ use clinch_types::limit;
 
 #[cfg(any(test, feature = "test-util"))]
 pub use self::disk::DiskStore;
-pub use self::files::{Engine, FileStore, SledStore};
+pub use self::files::{Engine, FileStore};
 pub use self::mem::MemStore;
 use crate::GroupId;
 use crate::digest::startup::add_stored_groups;

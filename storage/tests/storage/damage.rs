@@ -486,7 +486,6 @@ async fn the_scrub_saves_the_votes_of_a_damaged_segment() {
 async fn two_logs_with_damage_at_different_entries_complete_each_other() {
     let (disk, storage, all) = stored(10).await;
     storage.note_replicated(true).unwrap();
-    storage.mark_layout(7).unwrap();
     let last = log_id(1, 59);
     let [one, other] = [2, 3].map(|seq| {
         let harmed = disk.image();
@@ -518,7 +517,6 @@ async fn two_logs_with_damage_at_different_entries_complete_each_other() {
 async fn a_log_whose_own_records_are_lost_or_old_counts_as_lost() {
     let (disk, storage, _) = stored(10).await;
     storage.note_replicated(true).unwrap();
-    storage.mark_layout(7).unwrap();
     let closed = storage.closed();
     drop(storage);
     closed.await;

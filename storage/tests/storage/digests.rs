@@ -61,15 +61,12 @@ struct Subject {
 
 impl Subject {
     /// Two groups whose records are in the store alone.
-    async fn new(has_layout_7: bool) -> Self {
+    async fn new() -> Self {
         let (disk, store) = (
             SimDisk::new(1),
             Arc::new(Failing(MemStore::new(), usize::MAX.into())),
         );
         let storage = open(Driver::Task, disk.mount(), store.clone()).unwrap();
-        if has_layout_7 {
-            storage.mark_layout(7).unwrap();
-        }
         let subject = Self { disk, store, storage };
         for group in [A, B] {
             subject.write(group, 0..KEYS).await;
@@ -126,7 +123,7 @@ impl Subject {
 #[tokio::test(start_paused = true)]
 async fn digest_shows_an_old_a_missing_and_a_returned_record_at_the_start() {
     for (key, value) in [("1", Some("old")), ("1", None), ("7", Some("7"))] {
-        let mut subject = Subject::new(true).await;
+        let mut subject = Subject::new().await;
         subject.damage(key, value);
         assert_eq!(subject.restart(), [A]);
         assert_eq!(get(&subject.storage.group(B).unwrap().2, "1").unwrap(), "1");
@@ -136,7 +133,7 @@ async fn digest_shows_an_old_a_missing_and_a_returned_record_at_the_start() {
 #[tokio::test(start_paused = true)]
 async fn digest_holds_after_a_crash_at_each_write_of_a_checkpoint() {
     for writes in 0..KEYS as usize + 3 {
-        let mut subject = Subject::new(true).await;
+        let mut subject = Subject::new().await;
         subject.write(A, KEYS..2 * KEYS).await;
         subject.store.1.store(writes, Ordering::Relaxed);
         subject.storage.checkpoint_blocking().unwrap_err();
@@ -147,23 +144,27 @@ async fn digest_holds_after_a_crash_at_each_write_of_a_checkpoint() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn digest_is_stored_from_layout_7_on_and_keeps_its_bytes() {
-    let mut subject = Subject::new(false).await;
-    let applied = || subject.store.get(b"\0\0\0\x01\0").unwrap().unwrap();
-    let before = applied();
-    subject.storage.mark_layout(7).unwrap();
+async fn digest_is_added_to_an_older_store_and_keeps_its_bytes() {
+    let mut subject = Subject::new().await;
+    const APPLIED: &[u8] = b"\0\0\0\x01\0";
+    let stored = subject.store.get(APPLIED).unwrap().unwrap();
+    let older = stored
+        .strip_suffix(&[253, 2, 155, 90, 66, 251, 166, 36, 170, 0])
+        .unwrap();
+    subject
+        .store
+        .apply(vec![(APPLIED.into(), Some(older.to_vec().into()))])
+        .unwrap();
+    assert_eq!(subject.restart(), []);
     subject.storage.checkpoint_blocking().unwrap();
-    assert_eq!(
-        applied().strip_prefix(&before[..]).unwrap(),
-        [253, 2, 155, 90, 66, 251, 166, 36, 170, 0]
-    );
+    assert_eq!(subject.store.get(APPLIED).unwrap().unwrap(), stored);
     subject.damage("1", None);
     assert_eq!(subject.restart(), [A]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn digest_follows_checkpoints_during_a_walk_and_stops_a_damaged_snapshot() {
-    let subject = Subject::new(false).await;
+    let subject = Subject::new().await;
     let (_, mut machine, reader) = subject.storage.group(A).unwrap();
     let (mut walk, mut next) = (reader.walk(), KEYS);
     while !walk.page().unwrap().is_empty() {
@@ -181,7 +182,7 @@ async fn digest_follows_checkpoints_during_a_walk_and_stops_a_damaged_snapshot()
 
 #[tokio::test(start_paused = true)]
 async fn digest_at_an_index_does_not_depend_on_the_checkpoints() {
-    let subject = Subject::new(true).await;
+    let subject = Subject::new().await;
     subject.write(A, KEYS..200).await;
     subject.storage.checkpoint_blocking().unwrap();
     subject.write(A, 200..300).await;

@@ -69,10 +69,6 @@ impl Subject {
         assert_eq!(store.set_aside(), None);
     }
 
-    fn layout(&self) -> String {
-        std::fs::read_to_string(self.dir.path().join("layout")).unwrap()
-    }
-
     /// The names of the store in the data directory.
     fn names(&self) -> Vec<String> {
         let names = std::fs::read_dir(self.dir.path()).unwrap();
@@ -100,10 +96,7 @@ fn sled_is_the_default_and_a_few_large_values_keep_the_released_format() {
         subject.write(&store, 0..16, Some(LARGE + round));
     }
     assert_eq!(store.engine(), Some(Engine::Sled));
-    assert_eq!(
-        (subject.layout(), subject.names()),
-        ("2".into(), vec!["state".into()])
-    );
+    assert_eq!(subject.names(), ["state"]);
 }
 
 #[test]
@@ -149,12 +142,11 @@ fn every_file_of_sled_has_the_flag_also_in_a_folder_that_tar_has_restored() {
 }
 
 #[test]
-fn pages_of_sqlite_take_little_more_than_their_size_with_layout_7() {
+fn pages_of_sqlite_take_little_more_than_their_size() {
     use std::os::unix::fs::MetadataExt as _;
     let mut subject = Subject::new();
     let store = subject.open(Some(Engine::Redb));
     subject.write(&store, 0..20, Some(4101));
-    std::fs::write(subject.dir.path().join("layout"), "7 redb").unwrap();
     subject.write(&store, 10..2000, Some(4101));
     let used = subject.dir.path().join("state.redb").metadata().unwrap().blocks() * 512;
     assert!(used < 2000 * 4101 * 3 / 2, "{used} bytes");
@@ -204,7 +196,6 @@ fn a_reader_finds_a_whole_value_while_large_values_are_replaced() {
     let mut subject = Subject::new();
     let store = subject.open(None);
     subject.write(&store, 0..100, Some(LARGE));
-    assert_eq!(subject.layout(), "2 large-values");
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -270,12 +261,8 @@ fn the_blobs_of_an_earlier_release_leave_sled_at_the_start() {
     let mut subject = Subject::new();
     // With this cache, all values stay in sled, as in the earlier releases.
     subject.write(&open(subject.dir.path(), None, 1 << 30), 0..640, Some(LARGE));
-    assert_eq!(subject.layout(), "2");
     subject.check(&subject.open(None));
-    assert_eq!(
-        (subject.layout(), subject.names()),
-        ("2 large-values".into(), vec!["state".into()])
-    );
+    assert_eq!(subject.names(), ["state"]);
     let blobs = std::fs::read_dir(subject.dir.path().join("state/blobs")).unwrap();
     let bytes: u64 = blobs.map(|blob| blob.unwrap().metadata().unwrap().len()).sum();
     assert!(bytes < 12 << 20, "{bytes} bytes of blobs");
@@ -293,7 +280,6 @@ fn migration_to_redb_keeps_all_pairs_and_redb_stays_with_any_setting() {
         let store = subject.open(wanted);
         subject.check(&store);
         assert_eq!(store.engine(), Some(Engine::Redb));
-        assert_eq!(subject.layout(), "2 large-values redb");
         assert_eq!(subject.names(), ["state.redb"]);
     }
 }

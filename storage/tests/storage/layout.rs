@@ -1,79 +1,61 @@
 //! The layout of a data directory keeps earlier releases away.
 
+use std::path::Path;
 use std::sync::Arc;
 
-use clinch_storage::{Driver, Engine, FileDisk, FileStore, MemStore, Storage};
+use clinch_storage::{Driver, FileDisk, FileStore, MemStore, Storage};
 
 use crate::util::small_options;
 
-#[tokio::test]
-async fn a_directory_of_a_cluster_with_regions_stays_one() {
-    let dir = tempfile::tempdir().unwrap();
-    let open = || {
-        let disk = FileDisk::open(dir.path()).unwrap();
-        Storage::open(
-            small_options(Driver::Thread),
-            Arc::new(disk),
-            Arc::new(MemStore::default()),
-        )
-        .unwrap()
-    };
-    let layout = || std::fs::read_to_string(dir.path().join("layout")).unwrap();
-    let storage = open();
-    assert_eq!((layout().as_str(), storage.may_have_regions()), ("2", false));
-    storage.mark_split().unwrap();
-    assert_eq!((layout().as_str(), storage.may_have_regions()), ("3", false));
-    storage.mark_regions().unwrap();
-    storage.mark_split().unwrap();
-    assert_eq!((layout().as_str(), storage.may_have_regions()), ("4", true));
-    let closed = storage.closed();
+/// Opens the directory, and returns the text of its layout afterwards, and whether it is marked for regions.
+async fn after(dir: &Path, work: impl FnOnce(&Storage)) -> (String, bool) {
+    let disk = Arc::new(FileDisk::open(dir).unwrap());
+    let storage = Storage::open(small_options(Driver::Thread), disk, Arc::new(MemStore::default())).unwrap();
+    work(&storage);
+    let (has_regions, closed) = (storage.regions_mark().is_set(), storage.closed());
     drop(storage);
     closed.await;
-    let again = open();
-    again.mark_split().unwrap();
-    assert_eq!((layout().as_str(), again.may_have_regions()), ("4", true));
+    let [text, copy] = ["layout", "layout.copy"].map(|name| std::fs::read_to_string(dir.join(name)).unwrap());
+    assert_eq!(text, copy);
+    (text, has_regions)
 }
 
 #[tokio::test]
-async fn a_new_number_keeps_the_format_of_the_state_store() {
+async fn older_directory_gets_layout_9_with_its_flags_also_if_its_copy_is_behind() {
+    for (old, new, has_regions) in [
+        ("", "9", false),
+        ("2 large-values redb", "9 large-values redb", false),
+        ("3", "9 splits", false),
+        ("4 redb", "9 regions redb", true),
+        ("5", "9 copies", true),
+        ("8 regions runners", "9 regions runners", true),
+        ("10 splits", "10 splits", false),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("layout"), old).unwrap();
+        for _again in 0..2 {
+            assert_eq!(after(dir.path(), |_| {}).await, (new.to_owned(), has_regions));
+            std::fs::write(dir.path().join("layout.copy"), old).unwrap();
+        }
+    }
+}
+
+#[test]
+fn older_directory_gets_layout_9_before_its_state_store_is_written() {
     let dir = tempfile::tempdir().unwrap();
-    let disk = FileDisk::open(dir.path()).unwrap();
-    let store = FileStore::open_with(&disk, Some(Engine::Redb), 1 << 20).unwrap();
-    let storage = Storage::open(small_options(Driver::Thread), Arc::new(disk), Arc::new(store)).unwrap();
-    storage.mark_split().unwrap();
-    assert_eq!(
-        std::fs::read_to_string(dir.path().join("layout")).unwrap(),
-        "3 redb"
-    );
+    std::fs::write(dir.path().join("layout"), "2").unwrap();
+    let _store = FileStore::open(&FileDisk::open(dir.path()).unwrap(), 1 << 20).unwrap();
+    assert_eq!(std::fs::read_to_string(dir.path().join("layout")).unwrap(), "9");
 }
 
 #[tokio::test]
-async fn layout_6_keeps_the_mark_for_splits_and_implies_no_regions() {
+async fn marks_stay_and_the_number_never_falls() {
     let dir = tempfile::tempdir().unwrap();
-    let open = || {
-        let disk = Arc::new(FileDisk::open(dir.path()).unwrap());
-        Storage::open(small_options(Driver::Thread), disk, Arc::new(MemStore::default())).unwrap()
-    };
-    let layout = || std::fs::read_to_string(dir.path().join("layout")).unwrap();
-    let storage = open();
-    storage.mark_split().unwrap();
-    storage.mark_runners().unwrap();
-    storage.mark_layout(6).unwrap();
-    let closed = storage.closed();
-    drop(storage);
-    closed.await;
-    let again = open();
-    assert_eq!(
-        (layout().as_str(), again.may_have_regions()),
-        ("6 splits runners", false)
-    );
-    again.mark_copies().unwrap();
-    again.mark_layout(6).unwrap();
-    assert_eq!(
-        (layout().as_str(), again.may_have_regions()),
-        ("6 copies runners", true)
-    );
-    again.mark_layout(7).unwrap();
-    again.mark_layout(6).unwrap();
-    assert_eq!(layout(), "7 copies runners", "the number never falls");
+    std::fs::write(dir.path().join("layout"), "3 runners").unwrap();
+    let marked = after(dir.path(), |storage| storage.mark_regions().unwrap()).await;
+    assert_eq!(marked, ("9 regions runners".to_owned(), true));
+    for layout in [10, 9] {
+        let marked = after(dir.path(), |storage| storage.mark_layout(layout).unwrap()).await;
+        assert_eq!(marked, ("10 regions runners".to_owned(), true));
+    }
 }

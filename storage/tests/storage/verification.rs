@@ -39,7 +39,6 @@ impl Subject {
             ..SimFaults::default()
         });
         let storage = open(&disk, &store);
-        storage.mark_layout(7).unwrap();
         storage.mark_place().unwrap();
         storage.note_replicated(has_peers).unwrap();
         let subject = Self { disk, store, storage };

@@ -15,12 +15,10 @@ const MARKERS: [&str; 5] = [
 /// 0xff also ends ranges of keys and items of CBOR, so it counts only beside one of these words.
 const BESIDE_CAUSE_MARKER: [&str; 2] = ["params", "cause"];
 
-/// The table of capabilities, and the code that raises and stores the layout itself.
-const KNOW_LAYOUTS: [&str; 5] = [
-    "crates/types/src/capability.rs",
-    "membership/src/format.rs",
+/// The code that raises and stores the layout itself.
+const KNOW_LAYOUTS: [&str; 3] = [
+    "crates/types/src/layout.rs",
     "membership/src/layout.rs",
-    "node/server/src/control/layout.rs",
     "storage/src/layout.rs",
 ];
 
@@ -38,7 +36,7 @@ pub(super) fn check(path: &str, text: &str) -> Vec<Finding> {
             format!("only {WIRE} may know this marker: use the field or variant that it stands for")
         } else if checks_layout(code) && !KNOW_LAYOUTS.contains(&path) {
             format!(
-                "ask for a capability of {}, not for a layout number",
+                "compare with a constant of {}, not with a layout number",
                 KNOW_LAYOUTS[0]
             )
         } else {

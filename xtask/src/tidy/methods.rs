@@ -34,14 +34,14 @@ const LIMITS: [Limit; 4] = [
         name: "Storage",
         keyword: "impl",
         folder: "storage/src",
-        methods: 87,
+        methods: 81,
         instead: "give the feature a type of its own, which holds the parts that it needs",
     },
     Limit {
         name: "ClusterState",
         keyword: "impl",
         folder: "membership/src",
-        methods: 153,
+        methods: 129,
         instead: "put the method on the part of the state that it reads, or on a type that borrows the state",
     },
 ];

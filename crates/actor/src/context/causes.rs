@@ -201,6 +201,7 @@ impl Turn {
     /// The cause of the next work that this turn starts.
     pub(crate) fn cause_of(&self, work: &[&[u8]], arguments: &[u8]) -> u128 {
         let derived = self.derived_cause(work, arguments);
+        let derived = derived.filter(|_| !clinch_types::planted!("keys-without-causes"));
         derived.unwrap_or_else(|| self.host.random_u128())
     }
 
@@ -290,26 +291,17 @@ impl Turn {
         }
     }
 
-    /// As [`Turn::cause_of`]. `None` if the cluster cannot store it.
-    pub(crate) fn stored_cause_of(&self, work: &[&[u8]], arguments: &[u8]) -> Option<u128> {
-        self.host.stores_causes().then(|| self.cause_of(work, arguments))
-    }
-
-    /// The request id that the target of a send without an idempotency key shows. `None` if it cannot be stored.
+    /// The request id that the target of a send without an idempotency key shows. `None` for an operation without one.
     pub(crate) fn cause_of_send(&self, target: &Target, op: &CallOp) -> Result<Option<RequestId>, Error> {
         let other = Some(target).filter(|target| **target != Target::Id(self.actor.id));
         let other = codec::encode(&other.map(with_sorted_input).as_deref()).map_err(Error::internal)?;
         let cause = match op {
-            CallOp::Action { name, args } => {
-                self.stored_cause_of(&[b"action", &other, name.as_bytes()], args)
-            }
-            CallOp::Push { queue, body, .. } => {
-                self.stored_cause_of(&[b"push", &other, queue.as_bytes()], body)
-            }
-            CallOp::Keyed(keyed) => self.stored_cause_of(&[b"keyed", &other, keyed.key.text.as_bytes()], &[]),
-            _ => None,
+            CallOp::Action { name, args } => self.cause_of(&[b"action", &other, name.as_bytes()], args),
+            CallOp::Push { queue, body, .. } => self.cause_of(&[b"push", &other, queue.as_bytes()], body),
+            CallOp::Keyed(keyed) => self.cause_of(&[b"keyed", &other, keyed.key.text.as_bytes()], &[]),
+            _ => return Ok(None),
         };
-        Ok(cause.map(|cause| derived_request(&[&cause.to_be_bytes()])))
+        Ok(Some(derived_request(&[&cause.to_be_bytes()])))
     }
 
     /// Gives an awaited call a cause as a send has, if a restore may repeat this turn.
@@ -334,11 +326,8 @@ impl Turn {
         page.is_ok_and(|page| page.first().is_some_and(|stored| stored.id == message.id))
     }
 
-    /// A number that this work has had in no update. `None` if the counts cannot be read or stored.
+    /// A number that this work has had in no update. `None` if the counts cannot be read.
     fn count_of(&self, counts: Prefix, work: u128) -> Option<u128> {
-        if !self.host.stores_causes() {
-            return None;
-        }
         let count = work_counts::read(self, counts, work)? + self.count_in_turn(work) + 1;
         self.causes(|causes| causes.counts.insert((counts, work), count));
         Some(count)

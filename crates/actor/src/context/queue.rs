@@ -331,7 +331,7 @@ impl<M: Serialize> Queue<M> {
         let queue = self.names[0].clone();
         check_name(&queue)?;
         let body: Bytes = encode_body(message)?.into();
-        let cause = self.turn.stored_cause_of(&[b"message", queue.as_bytes()], &body);
+        let cause = Some(self.turn.cause_of(&[b"message", queue.as_bytes()], &body));
         self.turn
             .record(Effect::Queue(QueueOp::Push { queue, body, cause }))
     }

@@ -97,9 +97,6 @@ impl Turn {
         };
         let start = hash(&self.target_in_key(target), &self.value_in_key(arguments))?;
         let key = self.numbered_key(start);
-        if !self.host.stores_causes() {
-            return Some((key, None));
-        }
         let stable = hash(&self.stable_target(target), &with_sorted_maps(arguments))?;
         if is_sent && let Some(cause) = self.cause_of_start_for_message(stable) {
             return Some((format!("{cause:x}"), None));

@@ -139,10 +139,6 @@ pub trait Host: Send + Sync + 'static {
         let _unused = actor;
         Vec::new()
     }
-    /// Whether the cluster has layout 8, so that pending work is stored with its cause.
-    fn stores_causes(&self) -> bool {
-        false
-    }
     /// About when an image has last replaced the actor.
     ///
     /// # Errors

@@ -588,9 +588,8 @@ impl<R> Call<R> {
             Some(at) => at,
             None => start_of_schedule(&turn)?.after(delay),
         };
-        if let Some(cause) = turn.stored_cause_of(&[b"schedule", action.as_bytes()], &args) {
-            turn.record(Effect::ScheduleCause(id, cause))?;
-        }
+        let cause = turn.cause_of(&[b"schedule", action.as_bytes()], &args);
+        turn.record(Effect::ScheduleCause(id, cause))?;
         let entry = ScheduleEntry::once(id, due, action, args);
         turn.record(Effect::Schedule(ScheduleOp::Put(entry)))?;
         Ok(id)

@@ -174,7 +174,7 @@ impl Operation {
         let value = bounded(|| format!("the value of {:?}", shown(&self.path)), value)?;
         let turn = self.live().await;
         let follows_round = !std::mem::take(&mut self.is_new);
-        if follows_round && (turn.host.stores_causes() || self.record.cause.0.is_some()) {
+        if follows_round {
             self.record.cause = self
                 .run
                 .state()

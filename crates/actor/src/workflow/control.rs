@@ -122,10 +122,7 @@ pub(super) fn start(turn: &Arc<Turn>, name: &str, arguments: Vec<u8>) -> Result<
         );
         return Err(Error::new(GROUP, "already_running", message));
     }
-    let cause = match clinch_types::planted!("keys-without-causes") {
-        true => turn.host.random_u128(),
-        false => turn.cause_of(&[b"run", name.as_bytes()], &arguments),
-    };
+    let cause = turn.cause_of(&[b"run", name.as_bytes()], &arguments);
     let run = number_of_run(turn, cause as u64, before.as_ref());
     let generation = before
         .as_ref()
@@ -155,7 +152,7 @@ pub(super) fn start(turn: &Arc<Turn>, name: &str, arguments: Vec<u8>) -> Result<
         phase: Phase::Running,
         parked: None,
         // Such a schedule may have fired at layout 7, before a restore.
-        is_cause: Trailing((turn.host.stores_causes() && !turn.fires_without_cause()).then_some(())),
+        is_cause: Trailing((!turn.fires_without_cause()).then_some(())),
     };
     store(turn, name, head)?;
     turn.spawn(nudge(&turn.life, workflow));

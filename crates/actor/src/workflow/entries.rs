@@ -1,16 +1,7 @@
 //! The KV entries of workflows in an image, one at a time and outside of any turn.
 
 use super::WORKFLOW_KEYS;
-use super::records::{self, Head, Phase, Record};
-
-/// Whether an entry belongs to a workflow, and needs layout 8.
-pub fn has_cause(key: &[u8], value: &[u8]) -> bool {
-    match key.strip_prefix(&WORKFLOW_KEYS) {
-        Some([b'h', ..]) => records::decode::<Head>(value).is_ok_and(|head| head.is_cause.0.is_some()),
-        Some([b'r', ..]) => records::decode::<Record>(value).is_ok_and(|record| record.cause.0.is_some()),
-        _ => false,
-    }
-}
+use super::records::{self, Head, Phase};
 
 fn unfinished<'a>(key: &'a [u8], value: &[u8]) -> Option<(&'a str, Head)> {
     let name = str::from_utf8(key.strip_prefix(&WORKFLOW_KEYS)?.strip_prefix(b"h")?).ok()?;

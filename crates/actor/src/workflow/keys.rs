@@ -1,8 +1,8 @@
 //! The keys of steps. A key comes from the messages that the innermost round has taken before the step. Without any, it comes from the
 //! cause of the run, the number of the round, and what the round has read from the state, or has been passed of such a read.
 //!
-//! Invariant: the key of a step never changes. Its salt is committed before its code runs, unless the history alone decides it, or the
-//! cluster is before layout 8. The commit that takes a message records the positions of such steps, which hides it from them.
+//! Invariant: the key of a step never changes. Its salt is committed before its code runs, unless the history alone decides it.
+//! The commit that takes a message records the positions of such steps, which hides it from them.
 //! The rules here choose the salt so that a step which a restore repeats chooses the same one. They are frozen: a test fixes the keys.
 //! Not here: the causes of runs and messages (`context::causes`).
 
@@ -98,9 +98,8 @@ impl Operation {
     }
 
     /// Commits the salt of a step or update that has none, if timing or changed code could lead to another one.
-    pub(super) async fn store_salt(&mut self, turn: &Turn) {
-        let may_store = turn.host.stores_causes() || self.run.state().salt.is_cause;
-        if self.record.salt().is_some() || !may_store || self.has_settled_salt() {
+    pub(super) async fn store_salt(&mut self) {
+        if self.record.salt().is_some() || self.has_settled_salt() {
             return;
         }
         let salt = self.run.state().salt_at(&self.path);

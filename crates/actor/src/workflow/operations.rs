@@ -105,7 +105,7 @@ impl Operation {
             if self.record.until.is_some() {
                 self.wait_for_time(&turn).await;
             }
-            self.store_salt(&turn).await;
+            self.store_salt().await;
             // Another branch may have parked the run meanwhile.
             self.live().await;
             self.record.count += 1;
@@ -198,7 +198,7 @@ impl Operation {
         let turn = self.live().await;
         // Otherwise no commit comes between, so a replay chooses the same salt.
         if !self.run.state().changes.is_empty() {
-            self.store_salt(&turn).await;
+            self.store_salt().await;
         }
         (self.record.count, self.record.cause.0) = (1, None);
         self.finish(Progress::Done, &turn);

@@ -48,7 +48,7 @@ pub(super) struct Head {
     pub(super) phase: Phase,
     /// Why the code that ran last could not continue.
     pub(super) parked: Option<String>,
-    /// Layout 8: the keys of its steps do not depend on the id of the actor.
+    /// The keys of its steps do not depend on the id of the actor.
     pub(super) is_cause: Trailing<()>,
 }
 
@@ -190,7 +190,7 @@ pub(super) struct Record {
     pub(super) value: Option<Vec<u8>>,
     /// The error of the last attempt that failed.
     pub(super) error: Option<Failure>,
-    /// Layout 8: the cause of the message that it has taken, or that its last round has passed on, and the first position that sees it.
+    /// The cause of the message that it has taken, or that its last round has passed on, and the first position that sees it.
     /// For a step, or an update that is still to run: its salt, and 1 if that is a cause.
     pub(super) cause: Trailing<(u128, u64)>,
 }

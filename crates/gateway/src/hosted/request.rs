@@ -96,7 +96,7 @@ async fn pass(
         None if is_raw => (streamed(gateway, body).await?, None),
         _ => {
             // The runner has its own limit, which its program may raise up to this one.
-            let max = limits::HTTP_BODY_MAX.min(hosted.runners.client_message_max());
+            let max = limits::HTTP_BODY_MAX.min(clinch_runner::CLIENT_MESSAGE_MAX);
             let mut whole = gateway.bodies.read(body, max).await?;
             (
                 Upload::Whole(std::mem::take(&mut whole.bytes).into()),

@@ -11,7 +11,7 @@ pub(crate) fn keep_page<T>(
     items: &mut Vec<T>,
     name_of: impl Fn(&T) -> &str,
 ) -> Result<Value, HttpError> {
-    // Anything but a positive number means the whole list, as in releases that ignored `limit`.
+    // Anything but a positive number means the whole list.
     let limit = request
         .parameter::<usize>("limit")
         .ok()

@@ -42,7 +42,7 @@ pub(super) async fn accept<'a>(
     context: &'a ConnectionContext,
 ) -> Accepted<'a> {
     let lapse = lapse_of(gateway, headers, &opening);
-    let socket = open(upgrade, hosted.runners.client_message_max()).await?;
+    let socket = open(upgrade, clinch_runner::CLIENT_MESSAGE_MAX).await?;
     let (path, mut headers) = match path_of(&opening.address) {
         Ok(path) => (path, headers_for(gateway, headers, &opening.address)),
         Err(error) => {

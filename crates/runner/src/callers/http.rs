@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_actor::trace::Source;
 use clinch_types::keyed::{Answer, CallKey};
-use clinch_types::{ActorError, ActorId, CallError, Capability, code, group, limits};
+use clinch_types::{ActorError, ActorId, CallError, code, group, limits};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 
@@ -17,7 +17,7 @@ use crate::tunnel::{Down, Purpose, Tunnel, Up, WINDOW, WINDOW_STEP};
 
 /// The body of a request.
 pub enum Upload {
-    /// At most [`Runners::client_message_max`]. Such a request can be sent again if the actor moves.
+    /// At most [`crate::CLIENT_MESSAGE_MAX`]. Such a request can be sent again if the actor moves.
     Whole(Vec<u8>),
     /// At most 20 MiB.
     Streamed(BoxStream<'static, Result<Bytes, ActorError>>),
@@ -172,10 +172,7 @@ impl Runners {
             headers,
         };
         let purpose = match (key, body) {
-            // The owner passes the key of a Rust program on only with that layout.
-            (Some(key), Some(body)) if !key.is_http || self.supports(Capability::IdempotencyKeys) => {
-                Purpose::Keyed(Box::new(key), head, body)
-            }
+            (Some(key), Some(body)) => Purpose::Keyed(Box::new(key), head, body),
             (_, body) => Purpose::Request(head, body),
         };
         let opened = self.call(actor, purpose).open(None, timeout).await?;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clinch_actor::trace::{Phase, phase};
 use clinch_types::{
-    ActorError, ActorId, CallError, Capability, CreateSpec, Key, NodeId, Target, code, group, hosted, planted,
+    ActorError, ActorId, CallError, CreateSpec, Key, NodeId, Target, code, group, hosted, planted,
 };
 use futures_util::future::BoxFuture;
 use tokio::sync::OwnedSemaphorePermit;
@@ -479,13 +479,8 @@ impl Runners {
     /// Asks an actor to sleep, if it runs. Does not wait for that.
     ///
     /// # Errors
-    /// As any call, and before the cluster has layout 7.
+    /// As any call.
     pub async fn sleep(self: &Arc<Self>, actor: &HostedActor) -> Result<(), CallError> {
-        if !self.supports(Capability::SleepOnRequest) {
-            let message =
-                "putting a TypeScript actor to sleep needs data layout 7: run `clinch set layout 7`";
-            return Err(ActorError::new("validation", "invalid_input", message).into());
-        }
         self.call(actor, Purpose::Sleep)
             .open(None, OWN_MAX)
             .await

@@ -34,7 +34,7 @@ pub(crate) use self::actor::Inbox;
 use self::actor::Work;
 pub use self::admission::Connecting;
 pub(crate) use self::admission::check_names;
-pub(crate) use self::tunnels::{PIECE_MAX, restarting};
+pub(crate) use self::tunnels::restarting;
 use crate::directory::{Directory, RunnerInfo, RunnerStatus};
 use crate::protocol::{Close, Protocol, ToRunner, TunnelId};
 use crate::runners::Runners;
@@ -42,7 +42,7 @@ use crate::storage::SocketId;
 use crate::tunnel::{Down, Downlink, Open};
 
 /// Bytes of one message of a client, or to one.
-pub(crate) const CLIENT_MESSAGE_MAX: usize = 32 << 20;
+pub const CLIENT_MESSAGE_MAX: usize = 32 << 20;
 /// Bytes of one message of a runner, which may have one to a client in it.
 pub const MESSAGE_MAX: usize = CLIENT_MESSAGE_MAX + (1 << 10);
 

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use clinch_types::{Capability, WallMs, planted};
+use clinch_types::{WallMs, planted};
 use tokio::sync::{SetOnce, mpsc};
 use tokio::time::Instant;
 
@@ -168,7 +168,6 @@ impl Queue<'_> {
     }
 
     async fn sqlite(&mut self, request: SqliteRequest, op: SqliteOp) {
-        self.check_layout();
         let began = (!matches!(op, SqliteOp::GetPages { .. })).then(Instant::now);
         let answer = attempt(self.failure, self.sqlite.run(op)).await;
         if matches!(answer, Ok(SqliteAnswer::Committed { .. })) && self.socket.info.is_durable {
@@ -179,7 +178,6 @@ impl Queue<'_> {
     }
 
     async fn sql(&mut self, request: SqliteRequest, op: SqlOp) {
-        self.check_layout();
         let Socket {
             runners,
             info,
@@ -204,11 +202,6 @@ impl Queue<'_> {
                 self.sql(request, op).await;
             }
         }
-    }
-
-    fn check_layout(&mut self) {
-        self.sqlite.may_patch =
-            self.sqlite.may_patch || self.socket.runners.supports(Capability::HostedPatches);
     }
 
     async fn answer(&mut self, request: SqliteRequest, answer: Result<SqliteAnswer, StoreError>) {

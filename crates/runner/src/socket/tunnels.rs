@@ -49,7 +49,6 @@ pub(super) struct Tunnels {
     to: Recipient,
     protocol: Protocol,
     /// Most bytes of a message to a client.
-    message_max: usize,
     open: BTreeMap<TunnelId, Tunnel>,
     /// WebSockets from before this generation whose gateway has not resumed them yet, with what the actor has sent meanwhile.
     restored: BTreeMap<TunnelId, Vec<(Output, Share)>>,
@@ -87,16 +86,10 @@ enum Kind {
 }
 
 impl Tunnels {
-    pub(super) fn new(
-        to: Recipient,
-        protocol: Protocol,
-        message_max: usize,
-        restored: &[Hibernating],
-    ) -> Self {
+    pub(super) fn new(to: Recipient, protocol: Protocol, restored: &[Hibernating]) -> Self {
         Self {
             to,
             protocol,
-            message_max,
             open: BTreeMap::new(),
             restored: restored.iter().map(|(id, _)| (*id, Vec::new())).collect(),
             recent: VecDeque::new(),
@@ -333,7 +326,9 @@ impl Tunnels {
                 *hibernates = does;
                 vec![Down::Opened { hibernates: does }]
             }
-            (Output::Message(frame), Kind::WebSocket { .. }) if frame.data.len() > self.message_max => {
+            (Output::Message(frame), Kind::WebSocket { .. })
+                if frame.data.len() > crate::CLIENT_MESSAGE_MAX =>
+            {
                 let close = Close::new(1011, "message.outgoing_too_long");
                 self.effects
                     .to_gateways

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_actor::{Actor, ActorOptions, Any, Args, Ctx, Error, Hook, Input, Kv, Origin, RawHandle, Spec};
-use clinch_types::{Capability, code, codec, group, hosted, limit, planted};
+use clinch_types::{code, codec, group, hosted, limit, planted};
 
 use super::assignment::Assignment;
 use super::from_rust::{self, Finished};
@@ -239,9 +239,7 @@ impl Record {
         let (kv, database) = (c.kv(), &mut self.database);
         match change {
             FencedChange::Commit { head, pages, size } => {
-                let may_patch = crate::Runners::of(c)
-                    .is_some_and(|runners| runners.supports(Capability::HostedPagePatches));
-                return answer(&database.commit(&kv, head, pages, size, may_patch)?);
+                return answer(&database.commit(&kv, head, pages, size)?);
             }
             FencedChange::Stage { head, pages } => database.stage(&kv, head, pages)?,
             FencedChange::Finish { head, size } => return answer(&database.finish(head, size)?),

@@ -4,7 +4,7 @@
 //! every other claim of it ends the generation.
 
 use clinch_actor::{Ctx, Error};
-use clinch_types::{Capability, WallMs, hosted};
+use clinch_types::{WallMs, hosted};
 use parking_lot::Mutex;
 
 use super::fork;
@@ -28,8 +28,7 @@ pub(super) struct Assignment(Mutex<Claim>);
 impl Assignment {
     /// Assigns the first generation, if a runner can take it. Called in the turn that creates the actor.
     pub(super) fn make(&self, record: &mut Record, c: &Ctx<Record>) -> Result<(), Error> {
-        let Some(runners) = Runners::of(c).filter(|runners| runners.supports(Capability::FastHostedCreation))
-        else {
+        let Some(runners) = Runners::of(c) else {
             return Ok(());
         };
         let wanted = Wanted {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clinch_client::{RoutedCall, Router};
 use clinch_types::{
-    ActorError, ActorId, CallError, CallMeta, CallOp, Capability, Target, code, codec, group, hosted, limits,
+    ActorError, ActorId, CallError, CallMeta, CallOp, Target, code, codec, group, hosted, limits,
 };
 
 use super::actor::{READ, WRITE};
@@ -163,7 +163,7 @@ impl Store {
         protocol: Protocol,
     ) -> Result<Start, StoreError> {
         let is_marked = Box::pin(OldData(self).prepare(protocol)).await?;
-        let fork = match protocol >= Protocol::Envoy9 && runners.supports(Capability::HostedForks) {
+        let fork = match protocol >= Protocol::Envoy9 {
             true => Box::pin(super::fork::original(self, runners, &claimed.key, is_marked)).await?,
             false => None,
         };

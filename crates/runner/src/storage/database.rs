@@ -127,14 +127,10 @@ impl Database {
         head: Option<u64>,
         pages: Vec<Page>,
         size: u32,
-        may_patch: bool,
     ) -> Result<Committed, Error> {
         self.check(head)?;
         for (number, page) in pages.into_iter().filter(|(number, _)| *number <= size) {
-            match may_patch {
-                true => PageEntries(number).change(kv, page)?,
-                false => PageEntries(number).put_whole(kv, page)?,
-            }
+            PageEntries(number).change(kv, page)?;
         }
         Ok(self.advance(size))
     }

@@ -4,13 +4,13 @@
 //! |---|---|
 //! | below `FF` | the runner's own KV entries, as they are |
 //! | `FF` `p`, number | a page of SQLite (`page_entries`) |
-//! | `FF` `c`, number | layout 9: the changes of that page, as a patch |
+//! | `FF` `c`, number | the changes of that page, as a patch |
 //! | `FF` `s`, number | a page of a large commit |
-//! | `FF` `d` | layout 7: the head of the dictionary (`patches`) |
-//! | `FF` `d`, number | layout 7: a page of the dictionary |
-//! | `FF` `f` | layout 7: mark of a fork that has not started yet; its shard writes it |
+//! | `FF` `d` | the head of the dictionary (`patches`) |
+//! | `FF` `d`, number | a page of the dictionary |
+//! | `FF` `f` | mark of a fork that has not started yet; its shard writes it |
 //! | `FF` `i`, number | a piece of the input |
-//! | `FF` `o` | layout 8: the actor that last started on these data, and its original (`fork`) |
+//! | `FF` `o` | the actor that last started on these data, and its original (`fork`) |
 //! | `FF` `r`, request id | mark: a call from Rust may have reached the runner |
 //! | `FF` `u` | mark: the pages, if there are any, continue the entries of RivetKit up to 2.2.1 |
 

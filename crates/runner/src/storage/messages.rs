@@ -54,7 +54,7 @@ pub(crate) enum Change {
     /// Destroys the actor if it has no place. → whether it did.
     DestroyAsleep,
     Fenced(Fence, FencedChange),
-    /// Also puts the token of RivetKit's inspector. Only with layout 8.
+    /// Also puts the token of RivetKit's inspector.
     FencedWithToken(Fence, FencedChange, Vec<u8>),
 }
 

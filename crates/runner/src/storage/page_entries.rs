@@ -1,4 +1,4 @@
-//! A page in its place: one entry, and with layout 9 perhaps a second one with a patch that has all changes since.
+//! A page in its place: one entry, and perhaps a second one with a patch that has all changes since.
 //!
 //! A page that may have a patch is a *base*: packed, but with the format 3. So a reader that knows no patches refuses it, and does not
 //! take an old page for the current one. The format is on disk: never change it.
@@ -40,7 +40,7 @@ impl PageEntries {
         }
     }
 
-    /// Writes a page as a patch if it can, and else as the base of later ones. Needs layout 9.
+    /// Writes a page as a patch if it can, and else as the base of later ones.
     pub(super) fn change(self, kv: &Kv<'_>, mut page: Vec<u8>) -> Result<(), Error> {
         if page.first() == Some(&PACKED) && patching::is_worth_it(&page) {
             let base = kv.get_bytes(Numbered::Page.key(self.0))?;

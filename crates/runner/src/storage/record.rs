@@ -85,7 +85,7 @@ pub(crate) struct Record {
     /// When the generation was claimed, while it has a place.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) claimed: Option<WallMs>,
-    /// Layout 8: the creation has chosen the place, and no change has come from there. So the actor may not run yet (`assignment`).
+    /// The creation has chosen the place, and no change has come from there. So the actor may not run yet (`assignment`).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_assigned: bool,
     /// The number of generations in a row that were lost after a short life.
@@ -93,7 +93,7 @@ pub(crate) struct Record {
     pub(super) losses: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) hibernating: Vec<Hibernating>,
-    /// Layout 7: those of the actor that an image has replaced. The next generation does not know them, and so closes them.
+    /// Those of the actor that an image has replaced. The next generation does not know them, and so closes them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) dropped: Vec<Hibernating>,
     #[serde(skip_serializing_if = "Option::is_none")]

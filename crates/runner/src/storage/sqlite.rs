@@ -32,8 +32,6 @@ pub(crate) struct Sqlite {
     stage: Option<Stage>,
     read_ahead: ReadAhead,
     patches: Patches,
-    /// Whether patches may be written.
-    pub(crate) may_patch: bool,
     /// The token of RivetKit's inspector, which the next commit stores.
     pub(crate) token: Option<Vec<u8>>,
     /// The number of pages, once it is known.
@@ -57,7 +55,6 @@ impl Sqlite {
     pub(crate) fn new(store: Store, is_untidy: bool) -> Self {
         Self {
             patches: Patches::new(store.clone()),
-            may_patch: false,
             token: None,
             size: 0,
             erases: true,
@@ -196,16 +193,13 @@ impl Sqlite {
             true => self.eraser.erase(&mut pages, size.is_some()),
             false => Vec::new(),
         };
-        let patched = match self.may_patch {
-            true => Some(self.patches.pack(&pages, size.is_some(), &self.eraser).await),
-            false => None,
-        };
+        let patched = self.patches.pack(&pages, size.is_some(), &self.eraser).await;
         let mut packed = match patched {
             // If there is no room for the dictionary, the commit itself may need none.
-            None | Some(Err(StoreError::Refused(_))) => {
+            Err(StoreError::Refused(_)) => {
                 Vec::from_iter(pages.into_iter().map(|(number, page)| (number, pack(&page))))
             }
-            Some(packed) => packed?,
+            packed => packed?,
         };
         packed.extend(emptied.into_iter().map(|number| (number, pack(&[]))));
         Ok(pieces(packed))

@@ -52,9 +52,9 @@ pub(crate) enum Purpose {
     Start,
     MoveAway,
     Destroy,
-    /// An action or a message with an idempotency key, and its body. Only with layout 7.
+    /// An action or a message with an idempotency key, and its body.
     Keyed(Box<CallKey>, RequestHead, Vec<u8>),
-    /// Ends with [`Down::Done`]. Only with layout 7.
+    /// Ends with [`Down::Done`].
     Sleep,
 }
 

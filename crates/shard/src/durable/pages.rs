@@ -123,13 +123,7 @@ impl Pages {
     }
 
     /// Writes the pages of a turn into the batch being filled.
-    pub(crate) fn write(
-        &mut self,
-        commit: &mut Commit,
-        id: ActorId,
-        out: PagesOut,
-        may_patch: bool,
-    ) -> io::Result<()> {
+    pub(crate) fn write(&mut self, commit: &mut Commit, id: ActorId, out: PagesOut) -> io::Result<()> {
         let before = Head::read(commit.store(), id)?;
         let mut head = Head {
             count: if planted!("truncated-pages-return") {
@@ -147,7 +141,7 @@ impl Pages {
             ..before
         };
         for (number, page) in out.pages {
-            match may_patch && number <= before.count {
+            match number <= before.count {
                 true => PageRecords(id, number).change(commit, page)?,
                 false => PageRecords(id, number).put_whole(commit, page)?,
             }

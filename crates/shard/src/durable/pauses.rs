@@ -6,9 +6,8 @@ use std::collections::BTreeSet;
 use std::io;
 
 use bytes::Bytes;
-use clinch_types::{ActorError, ActorId, Capability, code, codec, group, hosted};
+use clinch_types::{ActorError, ActorId, code, codec, group, hosted};
 
-use crate::Context;
 use crate::sends::admin::actor_record;
 use crate::store::commit::Commit;
 use crate::store::keys;
@@ -51,7 +50,6 @@ impl Pauses {
     pub(crate) fn set(
         &mut self,
         commit: &mut Commit,
-        context: &Context,
         id: ActorId,
         on: bool,
     ) -> io::Result<Result<(), ActorError>> {
@@ -66,9 +64,7 @@ impl Pauses {
         if !on {
             self.end(commit, id);
         } else if hosted::is_hosted(&record.name) {
-            return refuse("this gateway cannot pause a TypeScript actor: upgrade its node");
-        } else if !context.supports(Capability::Pauses) {
-            return refuse("pausing an actor needs layout 7: run `clinch set layout 7`");
+            return refuse("this request cannot pause a TypeScript actor");
         } else {
             self.begin(commit, id);
         }

@@ -7,7 +7,7 @@
 use std::io;
 use std::ops::Bound;
 
-use clinch_types::{ActorId, CallError, Capability, Grant, RegionId, Slot, Version};
+use clinch_types::{ActorId, CallError, Grant, RegionId, Slot, Version};
 
 use super::imports::has_room;
 use super::records::{self, Last};
@@ -211,7 +211,6 @@ fn check(shard: &mut Copies<'_>, slot: Slot, version: Version, part: &Part) -> R
     check_actor(shard, slot, version, &part.actor)?;
     for (key, value) in &part.rows {
         rows::check(name, &[], key, value).map_err(refused)?;
-        super::stage::check_layout(context, name, key, value)?;
         if SendRow::read(key, value)
             .is_some_and(|send| send.number >= sends::first_number(Version(sends::VERSIONS)))
         {
@@ -273,7 +272,7 @@ fn write(shard: &mut Copies<'_>, part: Part, version: Version) -> io::Result<()>
         if let Some(mut send) = SendRow::read(&row, &value) {
             send.number += sends::first_number(version);
             row[1..].copy_from_slice(&send.number.to_be_bytes());
-            value = send.imported(actor, now, shard.context.supports(Capability::Causes))?;
+            value = send.imported(actor, now)?;
         }
         if rows::is_state(&row) {
             let version = Version(version.0 + sends::VERSIONS);

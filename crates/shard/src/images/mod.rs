@@ -41,7 +41,7 @@ pub use self::copy::ActorCopy;
 pub use self::database::{DatabaseRow, DatabaseRows};
 pub use self::fold::{Fold, Folded, Rows};
 pub use self::protocol::{Code, Fill, Identity, Name, Part, Plan, Present, Reply, Row, Step};
-pub use self::rows::{has_cause, is_state};
+pub use self::rows::is_state;
 pub use self::stop::HOLD_MAX;
 pub use self::summary::Summary;
 pub use self::versions::unused_version;

@@ -136,15 +136,3 @@ pub(super) fn check(name: &Name, before: &[u8], row: &[u8], value: &[u8]) -> Res
         false => Err(format!("a record of {name} cannot be read (kind {kind:?})")),
     }
 }
-
-/// Whether a row has a cause, which releases before layout 8 cannot read.
-pub fn has_cause(row: &[u8], value: &[u8]) -> bool {
-    match RecordKind::of(row) {
-        Some(RecordKind::Kv) => clinch_actor::stored::has_cause(&row[1..], value),
-        Some(RecordKind::Schedule) => records::cause_of_schedule(value).is_some(),
-        Some(RecordKind::QueueMessage) => {
-            codec::decode::<MessageRecord>(value).is_ok_and(|message| message.cause.0.is_some())
-        }
-        _ => SendRow::read(row, value).is_some_and(|send| send.send().cause.0.is_some()),
-    }
-}

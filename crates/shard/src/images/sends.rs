@@ -101,23 +101,14 @@ impl SendRow {
     }
 
     /// Its value after an import. The time after which it expires begins anew.
-    pub(super) fn imported(
-        mut self,
-        sender: &super::Identity,
-        now: WallMs,
-        stores_causes: bool,
-    ) -> io::Result<Vec<u8>> {
+    pub(super) fn imported(mut self, sender: &super::Identity, now: WallMs) -> io::Result<Vec<u8>> {
         match &mut self.record {
             Record::Waiting(send) => send.record.at = now,
             Record::Failed(failed) => failed.at = now,
         }
         let (Record::Waiting(send) | Record::Failed(FailedRecord { send, .. })) = &mut self.record;
-        if stores_causes {
-            let (source, number) = (sender.id, self.number);
-            send.set_namespace(SendId { source, number }, &sender.name.namespace);
-        } else {
-            (send.cause.0, send.namespace.0) = (None, None);
-        }
+        let (source, number) = (sender.id, self.number);
+        send.set_namespace(SendId { source, number }, &sender.name.namespace);
         self.value()
     }
 

@@ -6,7 +6,7 @@ use std::io;
 
 use clinch_actor::Error;
 use clinch_actor::database::PAGE;
-use clinch_types::{ActorError, ActorId, CallError, Capability, Grant, code, codec, group, hosted};
+use clinch_types::{ActorError, ActorId, CallError, Grant, code, codec, group, hosted};
 use tokio::time::Instant;
 
 use super::imports::{Imports, Mark, Phase, Task, has_room};
@@ -56,24 +56,6 @@ pub(super) fn check_type(context: &Context, name: &Name, found: u32) -> Result<(
     }
 }
 
-/// Checks that all nodes can read a row. A send can do without its cause.
-pub(super) fn check_layout(
-    context: &Context,
-    name: &Name,
-    row: &[u8],
-    value: &[u8],
-) -> Result<(), CallError> {
-    if context.supports(Capability::Causes)
-        || super::sends::KINDS.iter().any(|kind| kind.has(row))
-        || !rows::has_cause(row, value)
-    {
-        return Ok(());
-    }
-    Err(refused(format!(
-        "the work of {name} is from a cluster with layout 8: run `clinch set layout 8`"
-    )))
-}
-
 /// Checks that the disks and the limit of the namespace allow these records.
 pub(super) fn check_room(context: &Context, namespace: &str, rows: &[Row]) -> Result<(), CallError> {
     if !context.room.is_limited(namespace) {
@@ -106,9 +88,6 @@ pub(crate) struct Stage<'a> {
 impl Stage<'_> {
     pub(crate) fn check(&self, plan: Plan) -> io::Result<Answer> {
         let (name, refuse) = (self.name, |why: String| Ok(Err(refused(why))));
-        if !self.context.supports(Capability::Imports) {
-            return refuse("importing an actor needs layout 7: run `clinch set layout 7`".into());
-        }
         if let Err(error) = check_type(self.context, name, plan.code) {
             return Ok(Err(error));
         }
@@ -219,7 +198,6 @@ impl Stage<'_> {
         let (mut staged, mut pages) = (Vec::new(), 0);
         for (key, value) in new {
             let kind = rows::check(self.name, &mark.last, &key, &value).map_err(refused)?;
-            check_layout(self.context, self.name, &key, &value)?;
             mark.rows += 1;
             mark.last.clone_from(&key);
             match kind {

@@ -25,11 +25,10 @@ pub fn unused_version(known: Version, now: WallMs) -> Version {
     Version(known.max(IMPORTED_MIN).0.max(by_time).saturating_add(1))
 }
 
-/// The record of a state, with a version above those of its lost writes. `now` is the time, if an import may be among them.
-pub(crate) fn above_lost(state: &Bytes, now: Option<WallMs>) -> io::Result<Vec<u8>> {
+/// The record of a state, with a version above those of its lost writes. An import may be among them.
+pub(crate) fn above_lost(state: &Bytes, now: WallMs) -> io::Result<Vec<u8>> {
     let head = Head::read(state).map_err(io::Error::other)?;
-    let by_turns = Version(head.version.0 + LOST_TURNS);
-    let version = now.map_or(by_turns, |now| unused_version(by_turns, now));
+    let version = unused_version(Version(head.version.0 + LOST_TURNS), now);
     Ok(Head { version, ..head }.write())
 }
 

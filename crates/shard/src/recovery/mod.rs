@@ -33,18 +33,18 @@ const STEP_BYTES: usize = 2 << 20;
 pub struct Rewrite {
     slots: Option<SlotSet>,
     claims: Option<Claims>,
-    now: Option<WallMs>,
+    now: WallMs,
     /// For each kind that is left: the last key that was read.
     walks: Vec<Bytes>,
 }
 
 impl Rewrite {
-    /// `slots` are those of the shard, if its cluster has had a split. `now` is the time, if its cluster can import actors.
-    pub fn new(slots: Option<SlotSet>, claims: Option<Claims>, now: Option<WallMs>) -> Self {
+    /// `slots` are those of the shard.
+    pub fn new(slots: SlotSet, claims: Option<Claims>, now: WallMs) -> Self {
         let kinds = [RecordKind::State, RecordKind::Connection, RecordKind::MoveIn];
         let walks = kinds.map(|kind| Bytes::from_static(kind.prefix())).to_vec();
         Self {
-            slots,
+            slots: Some(slots),
             claims,
             now,
             walks,

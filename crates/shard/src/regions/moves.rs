@@ -52,7 +52,7 @@ pub(crate) struct MovedRecords {
     pub(crate) rows: Vec<(Vec<u8>, Vec<u8>)>,
     /// The answers to calls of the actor, for retries.
     pub(crate) answers: Vec<(RequestId, DedupRecord)>,
-    /// Layout 8: set once no region has known the actor, so that a promotion does not bring it back.
+    /// Set once no region has known the actor, so that a promotion does not bring it back.
     pub(crate) is_missing: Trailing<()>,
 }
 

@@ -13,7 +13,7 @@ use clinch_actor::{
     BoxFuture, Caller, ConnSeat, Error, Host, MessageId, ReadState, RunRecord, ScheduleEntry, ScheduleId,
     Spawn, Stored, Turn, UpdateState,
 };
-use clinch_types::{ActorId, CallError, Capability, Epoch, NodeId, WallMs, codec};
+use clinch_types::{ActorId, CallError, Epoch, NodeId, WallMs, codec};
 use tokio::sync::oneshot;
 
 use crate::connections::subscribers::OpenConnections;
@@ -104,14 +104,8 @@ fn ask(
 
 impl PageStore for ShardHost {
     fn head(&self, actor: ActorId) -> Result<PageHead, Error> {
-        let head = pages::Head::read(&self.provisional, actor)
-            .map_err(Error::internal)?
-            .shown();
-        if head.count == 0 && !self.context.supports(Capability::Sql) {
-            let message = "SQL needs data layout 6, which this cluster does not have yet: upgrade all nodes, then run `clinch set layout 6`";
-            return Err(Error::new("sql", "unavailable", message));
-        }
-        Ok(head)
+        let head = pages::Head::read(&self.provisional, actor);
+        Ok(head.map_err(Error::internal)?.shown())
     }
 
     fn packed(&self, actor: ActorId, head: &PageHead, number: u32) -> Result<Option<Bytes>, Error> {
@@ -157,13 +151,8 @@ impl Host for ShardHost {
         self.context.clock.uncertainty()
     }
 
-    fn stores_causes(&self) -> bool {
-        self.context.supports(Capability::Causes) && !clinch_types::planted!("keys-without-causes")
-    }
-
     fn restored_at(&self, actor: ActorId) -> Result<Option<WallMs>, Error> {
         let head = crate::store::states::read_head(&self.provisional, actor).map_err(Error::internal)?;
-        let head = head.filter(|_| !clinch_types::planted!("keys-without-causes"));
         Ok(head.and_then(|head| crate::images::versions::imported_at(head.version)))
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_actor::{FailedSend, SEND_FAILED};
 use clinch_types::sends::{SendId, SendStatus};
-use clinch_types::{ActorError, Capability, Target, WallMs, codec};
+use clinch_types::{ActorError, Target, WallMs, codec};
 use tokio::time::Instant;
 
 use super::admin::actor_record;
@@ -83,19 +83,12 @@ impl FailedSends {
         let op = hook.map(|_| FailedSend::notice(send.record.target.clone(), &send.record.op, &error));
         let op = op.transpose().map_err(io::Error::other)?;
         let [target, action, cause] = labels_of(&send.record, &error);
-        if context.supports(Capability::FailedSends) {
-            if context.troubles.may_log(&target, &action, "send") {
-                tracing::warn!(send = %id, target, action, cause, error = error.message, "a send has failed; `clinch sends ls` shows it");
-            }
-            let record = codec::encode(&FailedRecord { at, error, send });
-            commit.put_encoded(key_of(RecordKind::FailedSend, id), record, "a failed send");
-            (self.next_walk, self.written) = (Instant::now(), self.written + 1);
-        } else {
-            tracing::error!(
-                send = %id, target, action, cause, error = error.message,
-                "a send has failed and is dropped; after `clinch set layout 7` the cluster keeps such sends"
-            );
+        if context.troubles.may_log(&target, &action, "send") {
+            tracing::warn!(send = %id, target, action, cause, error = error.message, "a send has failed; `clinch sends ls` shows it");
         }
+        let record = codec::encode(&FailedRecord { at, error, send });
+        commit.put_encoded(key_of(RecordKind::FailedSend, id), record, "a failed send");
+        (self.next_walk, self.written) = (Instant::now(), self.written + 1);
         let target = Target::Id(id.source);
         Ok(op.map(|op| StoredSend {
             record: SendRecord { at, target, op },

@@ -14,8 +14,8 @@ use std::time::Duration;
 use clinch_actor::{Error, OutgoingCall, OwnRequest, SendOut, Turn};
 use clinch_types::sends::{SendId, SendStatus};
 use clinch_types::{
-    ActorError, ActorId, BatchedSend, CallOp, Capability, Dedup, Reaction, RequestId, SendBatch, Trailing,
-    Version, WallMs, code, group, keyed, limit, limits, planted, wire,
+    ActorError, ActorId, BatchedSend, CallOp, Dedup, Reaction, RequestId, SendBatch, Trailing, Version,
+    WallMs, code, group, limit, limits, planted, wire,
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -226,11 +226,7 @@ impl Outbox {
         {
             // The version grows with every turn that writes, across all owners. `OUTBOX_MAX` keeps the index below 2^12.
             let number = (version.0 << TURN_BITS) | index as u64;
-            let op = match self.context.supports(Capability::IdempotencyKeys) {
-                true => with_own_key(op, SendId { source, number }, 0),
-                // Earlier releases cannot read a send with an idempotency key.
-                false => keyed::unwrap(op),
-            };
+            let op = with_own_key(op, SendId { source, number }, 0);
             let record = SendRecord { at, target, op };
             let mut send = StoredSend {
                 record,
@@ -238,9 +234,7 @@ impl Outbox {
                 cause: Trailing(cause),
                 namespace: Trailing(None),
             };
-            if self.context.supports(Capability::Causes) {
-                send.set_namespace(SendId { source, number }, namespace);
-            }
+            send.set_namespace(SendId { source, number }, namespace);
             send.write(commit, SendId { source, number });
             self.traces.add(SendId { source, number }, trace);
             numbers.push(number);
@@ -434,7 +428,7 @@ impl Outbox {
             queue.1
         };
         let (session, seq, is_notice) = (session_of(first.source, name), first.number, send.is_notice());
-        let is_batched = send.may_be_batched() && self.context.supports(Capability::SendBatches);
+        let is_batched = send.may_be_batched();
         let mut sends = match is_batched && !is_inquiry {
             true => self.followers(commit, queue, &send),
             false => Vec::new(),
@@ -443,7 +437,7 @@ impl Outbox {
         let sent = 1 + sends.len();
         let numbers = [seq].into_iter().chain(sends.iter().map(|send| send.number));
         let trace = self.traces.of(first.source, numbers);
-        // A single send stays an ordinary call, which all releases read.
+        // A single send stays an ordinary call.
         let (op, cause) = if sends.is_empty() {
             (send.op, send.cause)
         } else {
@@ -521,11 +515,11 @@ impl Outbox {
         }
         match result {
             Ok(Arrived::Batched(count)) => self.batch_arrived(commit, queue, count, sent),
-            Ok(Arrived::Dismissal) if self.context.supports(Capability::FailedSends) => {
+            Ok(Arrived::Dismissal) => {
                 self.failed.delete(commit, first);
                 self.arrived(commit, queue, first);
             }
-            Ok(Arrived::Alone | Arrived::Dismissal) => self.arrived(commit, queue, first),
+            Ok(Arrived::Alone) => self.arrived(commit, queue, first),
             Err(_) if is_inquiry => self.places.of(queue).push(queue),
             // With a full batch, the next attempt gets the same error.
             Err(error) if error.delays_work() || commit.full() => self.delay(commit, queue, &error),

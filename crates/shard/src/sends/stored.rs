@@ -1,6 +1,6 @@
 //! A send as it is stored, while it is on its way and after it has failed.
 //!
-//! Invariant: an ordinary send has the bytes of a [`SendRecord`], which all releases read. Only a cluster with layout 7 has others.
+//! Invariant: an ordinary send has the bytes of a [`SendRecord`].
 
 use std::io;
 
@@ -25,9 +25,9 @@ pub(crate) struct StoredSend {
     pub(crate) record: SendRecord,
     /// How often an operator has retried it.
     pub(super) retries: u32,
-    /// Layout 8: the request id that its target shows. Unlike the number of the send, no restore changes it or gives it out again.
+    /// The request id that its target shows. Unlike the number of the send, no restore changes it or gives it out again.
     pub(crate) cause: Trailing<RequestId>,
-    /// Layout 8, only after a cause: the namespace of the sender, if the target is an id.
+    /// Only after a cause: the namespace of the sender, if the target is an id.
     pub(crate) namespace: Trailing<String>,
 }
 
@@ -65,7 +65,7 @@ impl StoredSend {
         }
     }
 
-    /// Stores the namespace, unless the target names it. Needs layout 8.
+    /// Stores the namespace, unless the target names it.
     pub(crate) fn set_namespace(&mut self, id: SendId, namespace: &str) {
         if matches!(self.record.target, Target::Id(_)) {
             self.ensure_cause(id);

@@ -426,7 +426,7 @@ impl Shard {
             Some(error) => Err(error),
             None => self
                 .pauses
-                .set(&mut self.commit, &self.context, id, on)?
+                .set(&mut self.commit, id, on)?
                 .map_err(CallError::from),
         };
         if let Err(error) = changed {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clinch_actor::{Error, MessageId, Settle};
 use clinch_types::keyed::Progress;
-use clinch_types::{ActorId, CallError, CallReply, Capability, Version, Wait, code, group, planted};
+use clinch_types::{ActorId, CallError, CallReply, Version, Wait, code, group, planted};
 use tokio::time::Instant;
 
 use super::Shard;
@@ -62,17 +62,13 @@ impl Shard {
             let error = self.explain(id, request, &error);
             return self.answer(call, Err(error));
         }
-        let cause = (self.context.supports(Capability::Causes)
-            && !clinch_types::planted!("keys-without-causes"))
-        .then(|| clinch_actor::cause_in(call.cause()).unwrap_or_else(|| self.context.rng.u128()));
+        let cause = clinch_actor::cause_in(call.cause()).filter(|_| !planted!("keys-without-causes"));
         let message = NewMessage {
-            cause: cause.map(|cause| {
-                clinch_types::hash_128(&[
-                    &cause.to_be_bytes(),
-                    queue.as_bytes(),
-                    &clinch_actor::with_sorted_maps(&body),
-                ])
-            }),
+            cause: Some(clinch_types::hash_128(&[
+                &cause.unwrap_or_else(|| self.context.rng.u128()).to_be_bytes(),
+                queue.as_bytes(),
+                &clinch_actor::with_sorted_maps(&body),
+            ])),
             queue,
             body,
             waiter: waits.then_some((request, call.long_dedup)),

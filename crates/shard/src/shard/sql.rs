@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use clinch_actor::database::{PagesOut, SqlRequest};
 use clinch_actor::{ActionKind, Error, Origin, Turn};
-use clinch_types::{ActorError, ActorId, Capability};
+use clinch_types::{ActorError, ActorId};
 use tokio::time::Instant;
 
 use super::Shard;
@@ -21,12 +21,7 @@ impl Shard {
         if let Some(activation) = self.actors.get(&id) {
             activation.life.database().advance();
         }
-        if let Err(error) = self.pages.write(
-            &mut self.commit,
-            id,
-            pages,
-            self.context.supports(Capability::PagePatches),
-        ) {
+        if let Err(error) = self.pages.write(&mut self.commit, id, pages) {
             self.commit.unreadable(&error);
         }
     }

@@ -7,7 +7,7 @@ use std::num::NonZeroU32;
 
 use bytes::Bytes;
 use clinch_actor::{Durability, Error};
-use clinch_types::{ActorId, Capability, Version, code, group};
+use clinch_types::{ActorId, Version, code, group};
 use rustc_hash::FxBuildHasher;
 
 use super::Shard;
@@ -149,9 +149,7 @@ impl Shard {
             }
             return;
         }
-        if activation.patched.is_none() && self.context.supports(Capability::StatePatches) {
-            activation.patched = Some(Box::default());
-        }
+        activation.patched.get_or_insert_default();
         let (code, commit) = (activation.actor_type.version(), &mut self.commit);
         self.actors.with_patched(id, |patched| {
             patched.code = code;

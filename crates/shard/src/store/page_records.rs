@@ -1,4 +1,4 @@
-//! A page of SQL in its place: a *base*, and with layout 8 perhaps one patch with all changes since.
+//! A page of SQL in its place: a *base*, and perhaps one patch with all changes since.
 //!
 //! The key of a patch is that of the database's head, and the number of the page. So a wake reads the first patches together with the head.
 //! Invariant: the batch that writes or deletes a base also deletes its patch. No base keeps a deleted row.
@@ -54,7 +54,7 @@ impl PageRecords {
         }))
     }
 
-    /// Writes a packed page as a patch if that is short and the page has lost no data, and else whole. Needs layout 8.
+    /// Writes a packed page as a patch if that is short and the page has lost no data, and else whole.
     pub(crate) fn change(self, commit: &mut Commit, page: Bytes) -> io::Result<()> {
         if is_worth_it(&page)
             && let Some(base) = commit.get(&self.base_key())?

@@ -62,7 +62,7 @@ struct ScheduleRecord {
     timing: TimingRecord,
     missed: u8,
     runs: u64,
-    /// Layout 8: what has set a schedule that fires once.
+    /// What has set a schedule that fires once.
     cause: Trailing<u128>,
 }
 
@@ -230,7 +230,7 @@ pub(crate) struct MessageRecord {
     /// The request of a sender that waits for the completion, and whether its answer is kept for the long window.
     pub(crate) waiter: Option<(RequestId, bool)>,
     pub(crate) body: Vec<u8>,
-    /// Layout 8: what has pushed it.
+    /// What has pushed it.
     pub(crate) cause: Trailing<u128>,
 }
 

@@ -226,7 +226,11 @@ impl World {
             next = page.next.take();
             claims.add(page);
         }
-        let mut rewrite = Rewrite::new(None, Some(claims), None);
+        let mut rewrite = Rewrite::new(
+            (0..clinch_types::Slot::COUNT).map(clinch_types::Slot).collect(),
+            Some(claims),
+            world.0[0].now(),
+        );
         for (index, engine) in world.0.iter().enumerate() {
             engine.stop().await;
             let log: Vec<Batch> = self.0[index].log();
@@ -318,7 +322,7 @@ async fn g8_recovery_closes_connections_and_repeats_a_lost_split() {
         .unwrap();
     let gone = engine.get::<Inbox>("b").resolve().await.unwrap();
     engine.stop().await;
-    let mut rewrite = Rewrite::new(Some([socket.actor.slot()].into_iter().collect()), None, None);
+    let mut rewrite = Rewrite::new([socket.actor.slot()].into_iter().collect(), None, engine.now());
     while let Some(batch) = rewrite.next_batch(&engine.reader()).unwrap() {
         engine.continue_from(&engine, &[batch]);
     }
@@ -413,7 +417,11 @@ async fn g9_next_owner_does_not_promote_the_destroyed_actor_of_a_failed_move() {
         clinch_storage::Write::Put(value) if RecordKind::MoveIn.has(&write.key) => Some(value),
         _ => None,
     }));
-    assert_eq!(stored[1], [&stored[0][..], &[1]].concat(), "the mark of layout 8");
+    assert_eq!(
+        stored[1],
+        [&stored[0][..], &[1]].concat(),
+        "its source is missing"
+    );
     new.stop().await;
     new.change_homes(|homes| homes.pinned.extend([("default".into(), region(1))]));
     new.begin(registry());

@@ -62,9 +62,6 @@ struct Inner {
     region: RegionId,
     /// What the shard knows of the regions.
     homes: Mutex<Arc<Homes>>,
-    has_layout_6: AtomicBool,
-    has_layout_7: AtomicBool,
-    has_layout_8: AtomicBool,
     is_full: AtomicBool,
     pressure: Mutex<Pressure>,
     /// As [`Context::resumed`].
@@ -169,6 +166,17 @@ impl Engine {
         engine
     }
 
+    /// A shard that goes on after the batches of another one, a minute later. It uses none of that one's ids again.
+    pub async fn start_on(batches: &[Batch], registry: Registry) -> Self {
+        let engine = Self::start_in(Registry::new(), RegionId::default());
+        engine.stop().await;
+        engine.0.calls.store(1 << 32, Ordering::Relaxed);
+        engine.continue_from(&engine, batches);
+        engine.jump_clock(Duration::from_secs(60));
+        engine.begin(registry);
+        engine
+    }
+
     fn new(registry: Registry, expose_errors: bool, region: RegionId) -> Self {
         let engine = Self(Arc::new(Inner {
             group: MemoryGroup::new(GroupId::shard(SHARD)),
@@ -189,9 +197,6 @@ impl Engine {
             far: Mutex::new(None),
             region,
             homes: Mutex::default(),
-            has_layout_6: AtomicBool::new(true),
-            has_layout_7: AtomicBool::new(true),
-            has_layout_8: AtomicBool::new(true),
             is_full: AtomicBool::new(false),
             pressure: Mutex::new(Pressure::Low),
             resumed: Mutex::new(Some(WallMs(0))),
@@ -238,7 +243,7 @@ impl Engine {
         let (ended, ended_rx) = mpsc::channel(1024);
         let (asked, asked_rx) = mpsc::channel(1024);
         let notes = CrashNotes::new(|_, _| Box::pin(std::future::ready(false)));
-        let (engine, layout, removed) = (self.clone(), self.clone(), self.clone());
+        let (engine, removed) = (self.clone(), self.clone());
         let context = Context {
             id: SHARD,
             cluster: ClusterId::default(),
@@ -266,14 +271,6 @@ impl Engine {
                 let engine = self.clone();
                 Box::new(move || *engine.0.resumed.lock())
             },
-            capabilities: Box::new(move |capability| {
-                let has = match capability.first_layout() {
-                    6 => &layout.0.has_layout_6,
-                    7 => &layout.0.has_layout_7,
-                    _ => &layout.0.has_layout_8,
-                };
-                has.load(Ordering::Relaxed)
-            }),
             replicas: Box::new(|| Replicas {
                 up: vec![(NodeId(1), Duration::MAX)],
                 all: 1,
@@ -336,22 +333,6 @@ impl Engine {
     /// Makes the cluster quiet, as after a restore, or resumes it. The next ownership knows it.
     pub fn set_quiet(&self, is_quiet: bool) {
         *self.0.resumed.lock() = (!is_quiet).then(|| self.0.clock.wall());
-    }
-
-    /// Says whether the cluster has layout 7. It has, unless this is called.
-    pub fn set_layout_7(&self, has: bool) {
-        self.0.has_layout_7.store(has, Ordering::Relaxed);
-        self.set_layout_8(has);
-    }
-
-    /// The same for layout 8.
-    pub fn set_layout_8(&self, has: bool) {
-        self.0.has_layout_8.store(has, Ordering::Relaxed);
-    }
-
-    /// Says whether the cluster has layout 6. It has, unless this is called.
-    pub fn set_layout_6(&self, has: bool) {
-        self.0.has_layout_6.store(has, Ordering::Relaxed);
     }
 
     /// Changes what the shard knows of the regions.

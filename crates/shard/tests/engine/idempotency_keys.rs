@@ -245,18 +245,10 @@ async fn key_adds_a_message_once_and_keeps_its_result_for_a_sender_that_has_left
 }
 
 #[tokio::test(start_paused = true)]
-async fn key_counts_across_the_change_to_layout_7() {
-    let engine = Engine::start(registry());
+async fn key_counts_that_was_answered_before_layout_7() {
+    let engine = crate::old_work::logs("answered-key")[0].open(registry()).await;
     let till = engine.get::<Till>("a");
-    engine.set_layout_7(false);
-    assert_eq!(till.add().idempotency_key("old").await.unwrap(), 1);
-    assert_eq!(
-        add_over_http(&engine, "till", "").await.unwrap(),
-        (2, Idempotency::Ignored)
-    );
-    assert_eq!(records(&engine, b'k'), 0);
-
-    engine.set_layout_7(true);
+    assert_eq!(till.add().await.unwrap(), 2);
     assert_eq!(till.add().idempotency_key("old").await.unwrap(), 1);
     assert!(
         add_over_http(&engine, "till", "old")
@@ -286,8 +278,6 @@ async fn key_counts_across_the_change_to_layout_7() {
     });
     assert_eq!(engine.call(of_earlier_release).await.unwrap().output, [4]);
 
-    // A new owner may not know the layout yet.
-    engine.set_layout_7(false);
     engine.take_over_again();
     assert_eq!(
         add_over_http(&engine, "till", "http").await.unwrap(),

@@ -125,18 +125,15 @@ async fn large_states_cost_what_a_turn_changes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn large_states_are_whole_before_layout_6_and_shrink_again() {
-    let engine = Engine::start(registry());
-    engine.set_layout_6(false);
+async fn large_states_from_before_layout_6_get_patches_and_shrink_again() {
+    let engine = crate::old_work::logs("whole-state")[0].open(registry()).await;
     let text = engine.get::<Text>("a");
-    text.edit((0, 0, 1000), 0, String::new()).await.unwrap();
-    text.emit().await.unwrap();
-    assert_eq!(stored_parts(&engine), 0);
-    engine.set_layout_6(true);
-    text.emit().await.unwrap();
+    assert_eq!(
+        (text.lines().await.unwrap().len(), stored_parts(&engine)),
+        (200, 0)
+    );
+    text.edit((0, 0, 800), 3, String::new()).await.unwrap();
     assert!(stored_parts(&engine) > 90_000);
-    // A new owner may not know the layout yet.
-    engine.set_layout_6(false);
     engine.restart(registry()).await;
     text.edit((0, 900, 0), 1, String::new()).await.unwrap();
     assert!((9000..14_000).contains(&stored_parts(&engine)));

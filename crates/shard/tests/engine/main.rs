@@ -16,6 +16,7 @@ mod lifecycle;
 mod limits;
 mod moves;
 mod neighbours;
+mod old_work;
 mod outbox;
 mod outside_keys;
 mod queues;

@@ -305,7 +305,7 @@ async fn call(
             let answer = client.call_idempotent(name, key, action, args, text).await;
             if matches!(answer, Ok((_, Idempotency::Ignored))) {
                 say(
-                    "the idempotency key was ignored, so a repetition would run again: keys need `clinch set layout 7`, and a Rust \
+                    "the idempotency key was ignored, so a repetition would run again: keys need a Rust \
                      actor with the default durability or a durable runner",
                 );
             }

@@ -213,12 +213,7 @@ async fn promote(
     let (client, path) = (common.remote.client()?, copy_path(namespace));
     let query = format!("{path}?lost={}&incomplete={incomplete}", percent_encode(from));
     let copy = client.get::<PromotionReport>(&query).await?;
-    if copy.repeated.is_none() {
-        return Err(Failure::failed(
-            "this gateway runs an earlier release, which does not check a promotion: use --gateway with a node of this release, or the program of that node",
-        ));
-    }
-    let (home, is_repeated) = (cell(&copy.place.region), copy.repeated == Some(true));
+    let (home, is_repeated) = (cell(&copy.place.region), copy.repeated);
     let said = match (home == to, is_repeated) {
         (_, true) => format!(
             "{namespace} was taken over from region {from} already, and lives in region {home}: nothing was changed"

@@ -46,11 +46,11 @@ enum SetCommand {
         #[command(flatten)]
         common: Common,
     },
-    /// Let a cluster of an earlier release use the newest format of data
+    /// Give an upgraded cluster the newest data layout at once
     #[command(
-        after_help = "Layout 6 stores only the changes of large states, and allows SQL. Layout 7 includes it, and stores \
-                      the answers to calls with an Idempotency-Key. All nodes must be up and run this release. \
-                      Afterwards no earlier release opens their data. Layout 8 keeps the keys of side effects right across restores. Layout 9 lets a namespace change its regions. New clusters begin with it.\n\nExample:\n  clinch set layout 9"
+        after_help = "The layout rises by itself when all nodes have run this release for `cluster.raise-layout-after-s`. This command ends \
+                      that wait. All nodes must be up and run this release. Afterwards no earlier release opens their data.\n\nExample:\n  \
+                      clinch set layout 10"
     )]
     Layout {
         /// Number of the layout
@@ -81,7 +81,7 @@ async fn set_layout(number: u8, common: &Common) -> Outcome {
         print(&body.to_string())
     } else {
         print(&format!(
-            "the cluster has layout {number}: earlier releases no longer open its data"
+            "the cluster has layout {number} or a later one: releases that lack it no longer open its data"
         ))
     }
 }

@@ -179,7 +179,7 @@ fn say_losses(state: &ClusterState, node: NodeId, missing: &[String]) {
             "Copies that this region has of other regions are kept: `clinch regions promote` lets them take over afterwards.",
         );
     }
-    if state.last_backup().is_some() {
+    if state.last_backup.is_some() {
         say(
             "The cluster gets a new id, so its backups need a new target: run `clinch set backup NEW-TARGET` afterwards.",
         );

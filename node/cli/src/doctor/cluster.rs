@@ -119,6 +119,12 @@ fn of_status(cluster: &ClusterStatus) -> Vec<Finding> {
     findings.extend(members(cluster));
     let problem = cluster.problem.as_ref();
     findings.extend(problem.map(|problem| Finding::warn("data", problem, "stop no other node meanwhile")));
+    findings.extend(status_notes::of_layout(cluster).map(|note| {
+        match cluster.layout < Some(clinch_types::LAYOUT_OLDEST) {
+            true => Finding::bad("layout", note.found, note.advice),
+            false => Finding::ok("layout", note.to_string()),
+        }
+    }));
     let is_restoring = cluster.restore.iter().any(|restore| restore.progress.is_some());
     findings.extend(status_notes::of_restore(cluster).map(|note| match is_restoring {
         true => Finding::bad("restore", note.found, note.advice),

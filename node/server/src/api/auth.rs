@@ -258,7 +258,8 @@ impl Tokens {
                                 .as_ref()
                                 .is_none_or(|only| *only == claims.namespace)
                             && state
-                                .scoped_secret()
+                                .scoped_secret
+                                .as_ref()
                                 .is_some_and(|secret| Issuer::of_file(secret, &known.sha256.0) == claims.by)
                     })
             }
@@ -285,7 +286,7 @@ impl Tokens {
         let is_closed = || {
             self.state()
                 .zip(namespace.as_ref())
-                .is_some_and(|(state, name)| state.import_of(name).is_some())
+                .is_some_and(|(state, name)| state.imports.get(name).copied().is_some())
         };
         let mut was_closed = true;
         loop {
@@ -333,7 +334,11 @@ impl Tokens {
     /// Waits until the secret of the inspector tokens has changed.
     pub(crate) async fn until_inspectors_are_refused(self, secret: Option<[u8; 32]>) -> ActorError {
         let mut changes = self.0.changes.subscribe();
-        while self.state().and_then(|state| state.inspector_secret().copied()) == secret {
+        while self
+            .state()
+            .and_then(|state| Some(state.inspector_secret?.secret))
+            == secret
+        {
             // As above.
             drop(changes.changed().await);
         }

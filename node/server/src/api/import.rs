@@ -5,9 +5,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clinch_gateway::RouteRequest;
-use clinch_membership::Rejected;
 use clinch_runner::import::Importer;
-use clinch_types::{ActorError, CallError, Capability, codec};
+use clinch_types::{ActorError, CallError, codec};
 
 use super::access::removal::check_exists;
 use super::{NodeBackend, invalid};
@@ -16,9 +15,6 @@ use super::{NodeBackend, invalid};
 pub(super) async fn step(node: &NodeBackend, request: &RouteRequest) -> Result<String, ActorError> {
     let (namespace, state) = (request.placeholder(0, "the namespace")?, node.recent_state()?);
     check_exists(&state, &namespace)?;
-    if !state.supports(Capability::Imports) {
-        return Err(invalid(Rejected::NeedsLayout7.to_string()));
-    }
     let bytes = STANDARD.decode(request.json::<String>()?).ok();
     let step = bytes.and_then(|bytes| codec::decode(&bytes).ok());
     let step = step.ok_or_else(|| {

@@ -54,7 +54,7 @@ impl NodeBackend {
             made.map_err(|error| unavailable(&error))?;
         }
         let mut state = self.control.watch();
-        let known = state.wait_for(|state| state.as_ref().is_some_and(|s| s.inspector_secret().is_some()));
+        let known = state.wait_for(|state| state.as_ref().is_some_and(|s| s.inspector_secret.is_some()));
         // Another node may have created the secret first: only the one in the cluster state counts.
         match tokio::time::timeout(SECRET_MAX, known).await {
             Ok(Ok(_)) => {}
@@ -71,12 +71,12 @@ impl NodeBackend {
         let secret = self
             .tokens
             .state()
-            .and_then(|state| state.inspector_secret().copied());
+            .and_then(|state| Some(state.inspector_secret?.secret));
         secret.is_some_and(|secret| is_token(&secret, actor, token))
     }
 
     pub(super) fn inspector_secret(&self) -> Option<[u8; 32]> {
-        self.control.state()?.inspector_secret().copied()
+        Some(self.control.state()?.inspector_secret?.secret)
     }
 }
 

@@ -106,6 +106,7 @@ pub(crate) struct NodeBackend {
     pub(crate) overview: Overview,
     pub(crate) releases: Releases,
     pub(crate) health: Arc<crate::health::Health>,
+    pub(crate) raise_layout_after_s: u64,
     pub(crate) traffic: Traffic,
     pub(crate) advertised: Advertised,
     pub(crate) backups: Arc<Backups>,
@@ -116,7 +117,7 @@ pub(crate) struct NodeBackend {
 pub(crate) fn refused(error: ControlError) -> ActorError {
     let (group, code) = match &error {
         ControlError::Rejected(_) => ("validation", "invalid_input"),
-        ControlError::NotSent(_) => (group::GUARD, code::SERVICE_UNAVAILABLE),
+        ControlError::NotSent(_) | ControlError::Waits(_) => (group::GUARD, code::SERVICE_UNAVAILABLE),
         ControlError::Unavailable(_) | ControlError::PerhapsDone(_) => (group::GUARD, code::REQUEST_TIMEOUT),
     };
     ActorError::new(group, code, error.to_string())

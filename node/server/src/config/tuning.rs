@@ -98,6 +98,9 @@ pub struct ClusterTuning {
     /// Time in seconds after which a node that does not answer is replaced: other nodes get its replicas, if there are any
     /// without. Default: 300.
     pub replace_after_s: u64,
+    /// Time in seconds for which all nodes must have run this release before the cluster gets the newest data layout. Until then a
+    /// downgrade works. Default: 86,400.
+    pub raise_layout_after_s: u64,
     /// MiB of data above which a shard is split, if the data are spread over many actors. Default: 4,096.
     pub split_above_mib: u64,
     /// Whether the cluster that this node creates places no shards, and waits for `clinch restore`. Default: false.
@@ -201,6 +204,7 @@ impl Default for ClusterTuning {
     fn default() -> Self {
         Self {
             replace_after_s: 300,
+            raise_layout_after_s: 24 * 3600,
             split_above_mib: 4096,
             await_restore: false,
             regions: Vec::new(),
@@ -290,6 +294,12 @@ impl Tuning {
                 &mut self.cluster.replace_after_s,
                 1,
                 30 * 24 * 3600,
+            ),
+            (
+                "cluster.raise-layout-after-s",
+                &mut self.cluster.raise_layout_after_s,
+                0,
+                365 * 24 * 3600,
             ),
             (
                 "cluster.split-above-mib",

@@ -118,12 +118,6 @@ impl Control {
                 .unwrap_or(clinch_membership::NodeState::Replaced);
             return Err(ControlError::Rejected(Rejected::Gone { node, state }.to_string()));
         }
-        if self.state().is_some_and(|state| state.has_runners()) && !request.record.knows_runners() {
-            let reason = format!(
-                "the cluster has TypeScript actors, which the release of node {node} cannot serve: upgrade it"
-            );
-            return Err(ControlError::Rejected(reason));
-        }
         match self.leader() {
             Some(leader) if leader == self.inner.node => {
                 let question = self
@@ -292,7 +286,8 @@ pub(crate) async fn join_by_seeds(
                         Err(
                             ControlError::Unavailable(reason)
                             | ControlError::PerhapsDone(reason)
-                            | ControlError::NotSent(reason),
+                            | ControlError::NotSent(reason)
+                            | ControlError::Waits(reason),
                         ) => {
                             undecided = true;
                             reason
@@ -401,6 +396,7 @@ mod tests {
                 capacity: 1,
                 state: NodeState::Up,
                 actor_types: Vec::new(),
+                reads: Default::default(),
             },
         };
         let search = |by| join_by_seeds(&here, &seeds, &request, Duration::ZERO, by);

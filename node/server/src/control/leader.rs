@@ -394,6 +394,7 @@ mod tests {
                 capacity: 1,
                 state: NodeState::Up,
                 actor_types: Vec::new(),
+                reads: Default::default(),
             };
             state = apply(&state, Command::Join { record });
         }

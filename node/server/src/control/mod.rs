@@ -10,6 +10,7 @@ mod join;
 mod layout;
 mod leader;
 mod load;
+pub(crate) mod migrate;
 mod node_changes;
 mod regions;
 mod removed;
@@ -41,7 +42,7 @@ pub(crate) use barred::later_incarnation;
 pub(crate) use join::{
     EndsBy, JoinReply, JoinRequest, OTHERS_MAX, confirm_removal, end_if_removed, join_by_seeds,
 };
-pub(crate) use layout::mark_layout;
+pub(crate) use layout::{mark_layout, rise_time};
 pub(crate) use removed::Removed;
 pub(crate) use rivals::{Rivals, ensure_unclaimed};
 pub(crate) use roll_call::{REACH_ADVICE, majority_advice, nodes_that};
@@ -80,6 +81,9 @@ pub(crate) enum ControlError {
     /// No leader could be reached, and the command was not sent. Never sent to another node.
     #[error("the control group has no leader that can be reached: {0}. Nothing was changed")]
     NotSent(String),
+    /// The command has waited for the raise of older data in vain. Never sent to another node.
+    #[error("{0}")]
+    Waits(String),
 }
 
 fn unavailable(reason: impl std::fmt::Display) -> ControlError {
@@ -292,6 +296,12 @@ impl Control {
             () = explanation => {}
             () = tokio::time::sleep(timeout) => {}
         }
+        if self
+            .state()
+            .is_some_and(|state| migrate::must_wait(&state, &command))
+        {
+            return Err(ControlError::Waits(migrate::explanation(&[])));
+        }
         let why = missing
             .or_else(|| self.inner.doubts.explanation())
             .unwrap_or(problem);
@@ -327,7 +337,8 @@ impl Control {
                 Err(
                     ControlError::Unavailable(reason)
                     | ControlError::PerhapsDone(reason)
-                    | ControlError::NotSent(reason),
+                    | ControlError::NotSent(reason)
+                    | ControlError::Waits(reason),
                 ) => {
                     crate::warn!(
                         reason,
@@ -376,6 +387,9 @@ impl Control {
     async fn commit(&self, command: Command) -> Result<(), ControlError> {
         self.update(|state| {
             let state = state.ok_or_else(|| unavailable("the cluster is not formed yet"))?;
+            if migrate::must_wait(&state, &command) {
+                return Err(unavailable(migrate::explanation(&[])));
+            }
             if let Command::SetNodeState {
                 node,
                 state: NodeState::Draining,

@@ -196,6 +196,7 @@ mod tests {
                 capacity: 1,
                 state: NodeState::Up,
                 actor_types: Vec::new(),
+                reads: Default::default(),
             };
             state = state.apply(Command::Join { record }).unwrap();
         }

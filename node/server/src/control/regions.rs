@@ -1,7 +1,7 @@
-//! Gives a region shards of its own, after every node has said that it knows regions.
+//! Gives a region shards of its own, and a namespace a copy.
 //!
-//! Invariant: the cluster state gets a second region only when no node can misread it. A node that has said yes keeps earlier
-//! releases away from its data directory, and a new node is asked before it may join.
+//! Invariant: the cluster state gets a second region only when each node has its `RegionsMark`, so that no key gets two actors. A new node
+//! gets the mark before it may join.
 //! Not here: where the shards go (`membership`), where an actor lives (`crate::rpc::regions`).
 
 use std::collections::BTreeSet;
@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_membership::{ClusterState, Command, NodeRecord};
 use clinch_raft::kinds;
-use clinch_transport::{Class, RefusalCode, TransportError};
-use clinch_types::{NodeId, RegionId, kind};
+use clinch_transport::{Class, TransportError};
+use clinch_types::{NodeId, RegionId};
 
 use super::{ATTEMPT, CHANGE_MAX, Control, ControlError};
 
@@ -66,11 +66,9 @@ impl Control {
         state
             .apply(command.clone())
             .map_err(|e| rejected(e.to_string()))?;
-        // The first question has no effect. So if a node cannot answer, the others can still go back to an earlier release.
-        for question in [kind::REGIONS, kinds::CAN_REGIONS] {
-            self.ask_all(&state, question, &format!("region {name:?} cannot be added"))
-                .await?;
-        }
+        let what = format!("region {name:?} cannot be added");
+        self.ask_all(&state, (kinds::CAN_REGIONS, Bytes::new()), &what)
+            .await?;
         let marked = self.inner.storage.mark_regions();
         marked.map_err(|error| ControlError::Unavailable(format!("the disk of this node fails: {error}")))?;
         self.propose(command, CHANGE_MAX).await?;
@@ -109,32 +107,24 @@ impl Control {
             let rejected = ControlError::Rejected;
             let state = self.state();
             let state = state.ok_or_else(|| rejected("this node is not part of a cluster yet".into()))?;
-            let next = state
+            state
                 .apply(command.clone())
                 .map_err(|e| rejected(e.to_string()))?;
             let what = format!("namespace {namespace:?} cannot be copied");
-            self.ask_all(&state, question_about_copies(&next), &what).await?;
-            let marked = self.inner.storage.mark_copies();
-            marked.map_err(|error| {
-                ControlError::Unavailable(format!("the disk of this node fails: {error}"))
-            })?;
+            self.ask_all(&state, (kinds::STATUS, Bytes::new()), &what).await?;
         }
         self.propose(command, CHANGE_MAX).await
     }
 
-    /// Asks all other nodes a question that earlier releases refuse.
+    /// Sends a request to all other members.
     pub(super) async fn ask_all(
         &self,
         state: &ClusterState,
-        question: u8,
+        question: (u8, Bytes),
         what: &str,
     ) -> Result<(), ControlError> {
-        let others = state
-            .nodes
-            .values()
-            .filter(|node| !node.state.is_gone() && node.id != self.inner.node);
-        for node in others {
-            if let Err(problem) = self.ask(node, question).await {
+        for node in state.members().filter(|node| node.id != self.inner.node) {
+            if let Err(problem) = self.ask(node, question.clone()).await {
                 return Err(ControlError::Rejected(format!(
                     "{what}: node {} does not answer, or runs an earlier release ({problem}). Start it with this release, or remove it",
                     node.id
@@ -144,49 +134,26 @@ impl Control {
         Ok(())
     }
 
-    /// Refuses a new node that does not know regions, once the cluster may have several.
+    /// Gives a new node its mark, once the cluster may have several regions.
     pub(super) async fn check_newcomer(
         &self,
         state: &ClusterState,
         record: &NodeRecord,
     ) -> Result<(), ControlError> {
-        if !self.inner.storage.may_have_regions() || state.nodes.contains_key(&record.id) {
+        if !self.inner.storage.regions_mark().is_set() || state.nodes.contains_key(&record.id) {
             return Ok(());
         }
-        let question = if self.inner.storage.may_have_copies() {
-            question_about_copies(state)
-        } else {
-            kinds::CAN_REGIONS
-        };
-        match self.ask(record, question).await {
-            Ok(()) => Ok(()),
-            Err(TransportError::Refused {
-                code: RefusalCode::UnknownKind,
-                ..
-            }) => Err(ControlError::Rejected(format!(
-                "node {} runs an earlier release, and this cluster has several regions, or copies of namespaces: start it with the release of the other nodes",
-                record.id
-            ))),
-            Err(error) => Err(ControlError::Unavailable(format!(
-                "node {} cannot be reached at {}: {error}",
-                record.id, record.address
-            ))),
-        }
+        let asked = self.ask(record, (kinds::CAN_REGIONS, Bytes::new())).await;
+        asked.map_err(|error| {
+            let NodeRecord { id, address, .. } = record;
+            ControlError::Unavailable(format!("node {id} cannot be reached at {address}: {error}"))
+        })
     }
 
-    /// Asks a node a question that only releases with regions answer. After `CAN_REGIONS`, earlier releases refuse its data directory.
-    async fn ask(&self, node: &NodeRecord, question: u8) -> Result<(), TransportError> {
+    async fn ask(&self, node: &NodeRecord, (kind, body): (u8, Bytes)) -> Result<(), TransportError> {
         let transport = &self.inner.transport;
-        let asked = transport.call_addr(&node.address, Class::Control, question, Bytes::new(), ATTEMPT);
+        let asked = transport.call_addr(&node.address, Class::Control, kind, body, ATTEMPT);
         asked.await.map(drop)
-    }
-}
-
-/// What each node must know before the cluster gets this state.
-fn question_about_copies(state: &ClusterState) -> u8 {
-    match state.copied_both_ways() {
-        Some(_) => kinds::CAN_COPY_BOTH_WAYS,
-        None => kinds::CAN_COPIES,
     }
 }
 

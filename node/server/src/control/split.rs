@@ -47,7 +47,7 @@ impl Control {
             .await?;
         // The caller may ask this node for the progress at once, and would take an earlier state for the end of the split.
         let has_it = |state: &ClusterState| {
-            state.split().is_some_and(|split| split.from == shard) || state.shards.len() > before
+            state.split.is_some_and(|split| split.from == shard) || state.shards.len() > before
         };
         let known = states.wait_for(|state| state.as_deref().is_some_and(has_it));
         drop(tokio::time::timeout(ATTEMPT, known).await);
@@ -69,7 +69,7 @@ impl Control {
         {
             if let Err(problem) = self.can_split(node).await {
                 return Err(rejected(format!(
-                    "shard {shard} cannot be split: node {node} does not answer, or runs an earlier release ({problem}). Start it \
+                    "shard {shard} cannot be split: node {node} does not answer ({problem}). Start it \
                      with this release, or run `clinch nodes remove {node} --dead` if it will never return"
                 )));
             }
@@ -164,7 +164,7 @@ impl Control {
         answers.into_iter().flatten().flatten().collect()
     }
 
-    /// Asks a node whether it knows splits. A replica on one that does not would serve actors that have moved.
+    /// Asks a node whether it answers.
     async fn can_split(&self, node: NodeId) -> Result<(), String> {
         let transport = &self.inner.transport;
         let asked = transport.call(node, Class::Control, kinds::CAN_SPLIT, Bytes::new(), ATTEMPT);

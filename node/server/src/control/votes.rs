@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use clinch_membership::placement::odd;
 use clinch_membership::{ClusterState, NodeRecord, NodeState, voters};
-use clinch_types::{Capability, NodeId};
+use clinch_types::NodeId;
 use openraft::ChangeMembers;
 
 use super::Control;
@@ -36,7 +36,7 @@ fn has_shared_zones(state: &ClusterState) -> bool {
 impl Control {
     /// Makes the next change of the voters. `false` if none is due.
     pub(super) async fn move_votes(&self, state: &ClusterState, votes: &Votes<'_>) -> anyhow::Result<bool> {
-        if state.has_regions() || state.supports(Capability::VotesByZone) && has_shared_zones(state) {
+        if state.has_regions() || has_shared_zones(state) {
             self.spread_votes(state, votes).await
         } else {
             self.fill_votes(state, votes).await

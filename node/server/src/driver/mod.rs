@@ -78,8 +78,8 @@ pub(crate) enum ShardMsg {
     Pause(Pause),
     /// End the pause with this id. `held` gets the term of the owner if it has paused all the time.
     Continue { id: u128, held: oneshot::Sender<Epoch> },
-    /// The shard has its records: it is the new one of a split and has its slots, or its restore is complete.
-    Filled,
+    /// The wait is over: the new shard of a split has its slots, a restore is complete, or older data are raised.
+    MayServe,
     /// Store the next records of a copy of another region. `done` is dropped if that is not possible now.
     StoreCopy { part: Box<CopyPart>, done: Stored },
     /// Delete the next records of a namespace that another region has taken over. `done` is dropped if that is not possible now.

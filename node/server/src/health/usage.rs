@@ -29,10 +29,7 @@ struct Known {
 impl Usage {
     /// Takes the limits of a cluster state.
     pub(crate) fn follow(&self, state: &ClusterState) {
-        let limits: BTreeMap<_, _> = state
-            .namespace_limits()
-            .map(|(name, max)| (name.to_owned(), max))
-            .collect();
+        let limits = state.namespace_limits.clone();
         for used in self.known.lock().shards.values_mut() {
             used.retain(|name, _| limits.contains_key(name));
         }

@@ -8,13 +8,13 @@ use std::io::{Read, Seek, Write};
 use anyhow::{Context as _, Result, ensure};
 use bincode::{Decode, Encode};
 use clinch_backup::image::{Reader, Writer};
-use clinch_shard::images::{ActorCopy, Fold, Folded, Identity, Row, Summary, has_cause};
+use clinch_shard::images::{ActorCopy, Fold, Folded, Identity, Row, Summary};
 use clinch_types::{Version, WallMs, codec};
 
 use super::erased::Erasure;
 
 const HEADER: &[u8] = b"namespace";
-/// Follows the rows of an actor that has causes. Earlier releases refuse the image, because they do not know this kind of row.
+/// In images of earlier releases, this row follows those of an actor that has causes. It says nothing.
 const HAS_CAUSES: &[u8] = b"~causes";
 
 pub(super) const CHANGED: &str = "the image has changed while it was read";
@@ -61,14 +61,9 @@ fn write_rows(
     rows: impl Iterator<Item = std::io::Result<Row>>,
 ) -> Result<()> {
     image.push(&[], &codec::encode(actor)?)?;
-    let mut has_causes = false;
     for row in rows {
         let (key, value) = row?;
-        has_causes = has_causes || has_cause(&key, &value);
         image.push(&key, &value)?;
-    }
-    if has_causes {
-        image.push(HAS_CAUSES, &[])?;
     }
     Ok(())
 }

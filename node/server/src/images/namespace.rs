@@ -38,7 +38,7 @@ impl NamespaceCut {
     ) -> Result<Self> {
         let state = ClusterState::decode(cut.state())?;
         ensure!(
-            state.import_of(namespace).map(|import| import.version) == stopped,
+            state.imports.get(namespace).copied().map(|import| import.version) == stopped,
             "namespace {namespace:?} was being imported at this cut: choose another one"
         );
         // A lost region may still have old records.

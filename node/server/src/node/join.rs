@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clinch_actor::Registry;
-use clinch_membership::{ClusterState, Command, NodeRecord, NodeState, RestoreCommand, Settings};
+use clinch_membership::{
+    ClusterState, Command, Fact, NodeRecord, NodeState, Reads, RestoreCommand, Settings,
+};
 use clinch_raft::{
     GroupParts, RaftDispatcher, Span, keep_addresses, kept_addresses, known_addresses, open_group, rebuild,
     stored_state,
@@ -17,7 +19,7 @@ use clinch_raft::{
 use clinch_seams::Tasks;
 use clinch_storage::{GroupId, Storage};
 use clinch_transport::{PeerId, Transport};
-use clinch_types::{Clock, ClusterId, NodeId, RegionId, WallMs, codec};
+use clinch_types::{Clock, ClusterId, LAYOUT_NEWEST, NodeId, RegionId, WallMs, codec, limit};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -59,7 +61,7 @@ pub(crate) async fn join_cluster(
     refused: &watch::Sender<Option<String>>,
     health: &Arc<Health>,
 ) -> anyhow::Result<Control> {
-    let mut record = own_record(config, identity, registry);
+    let mut record = own_record(config, identity, registry, clock.wall());
     let mut known = None;
     let cluster = match identity.cluster {
         Some(cluster) if storage.has_lost_log() => {
@@ -101,16 +103,18 @@ pub(crate) async fn join_cluster(
         work.spawn_until_stop(control.clone().add_own_region(config.region, names, nodes));
     }
     control.start(tuning.cluster.clone(), health.clone());
+    work.spawn_until_stop(
+        control
+            .clone()
+            .raise_layout(tuning.cluster.raise_layout_after_s, clock.clone()),
+    );
     let heartbeat = Duration::from_millis(config.raft.heartbeat_ms);
     let rivals = Rivals::new(control.clone(), parts.dispatcher.clone());
     let is_founder = config.cluster.bootstrap && identity.cluster.is_none();
     work.spawn_until_stop(rivals.clone().keep_claiming(heartbeat));
     work.spawn_until_stop(rivals.clone().end_if_claimed(is_founder, clock.clone()));
     if config.cluster.bootstrap && control.state().is_none() && !has_lost_state(parts) {
-        let mut state = first_state(config, cluster, record.clone(), clock.wall())?;
-        if tuning.cluster.await_restore {
-            state = state.apply(Command::Restore(RestoreCommand::Await))?;
-        }
+        let state = first_state(config, tuning, cluster, record.clone(), clock.wall())?;
         control.bootstrap(state).await?;
     }
     let presence = Presence {
@@ -144,6 +148,7 @@ fn has_lost_state(parts: &GroupParts) -> bool {
 /// The state with which a new cluster begins. It has the newest layout.
 fn first_state(
     config: &NodeConfig,
+    tuning: &Tuning,
     cluster: ClusterId,
     record: NodeRecord,
     now: WallMs,
@@ -154,16 +159,18 @@ fn first_state(
         expect_nodes: config.cluster.expect_nodes,
     };
     let state = ClusterState::new(cluster, &config.cluster.name, config.region, settings, now)?;
-    let mut state = state
-        .apply(Command::Join { record })?
-        .apply(Command::set_layout(clinch_membership::LAYOUT_NEWEST, now))?;
-    if config.cluster.shards > 0 {
-        state.keep_shard_count();
+    let mut state = state.apply(Command::Join { record })?;
+    state.keeps_shard_count = config.cluster.shards > 0;
+    let mut layout = usize::from(LAYOUT_NEWEST);
+    if tuning.cluster.await_restore {
+        state = state.apply(Command::Restore(RestoreCommand::Await))?;
+    } else {
+        layout = limit!("layout.first", layout);
     }
-    Ok(state)
+    Ok(state.apply(Command::Record(Fact::Layout(layout as u8, now)))?)
 }
 
-fn own_record(config: &NodeConfig, identity: &Identity, registry: &Registry) -> NodeRecord {
+fn own_record(config: &NodeConfig, identity: &Identity, registry: &Registry, now: WallMs) -> NodeRecord {
     NodeRecord {
         id: config.node,
         storage_id: identity.storage_id,
@@ -175,13 +182,11 @@ fn own_record(config: &NodeConfig, identity: &Identity, registry: &Registry) -> 
         code_version: config.code_version,
         capacity: config.capacity,
         state: NodeState::Up,
-        actor_types: registry
-            .types()
-            .map(|t| t.name())
-            .chain([clinch_types::hosted::PREFIX])
-            .chain(clinch_membership::KNOWS_LAYOUTS)
-            .map(str::to_owned)
-            .collect(),
+        actor_types: registry.types().map(|kind| kind.name().to_owned()).collect(),
+        reads: Reads {
+            layout: LAYOUT_NEWEST,
+            since: now,
+        },
     }
 }
 

@@ -403,6 +403,7 @@ impl Node {
             raft: raft.clone(),
             transport,
             heartbeat,
+            raise_layout_after_s: tuning.cluster.raise_layout_after_s,
             others: Mutex::default(),
             overview: crate::api::Overview::new(dispatcher.clone()),
             releases: Releases::new(config.node),

@@ -108,7 +108,7 @@ impl Survivor {
             missed()
         );
         let is_unfilled = |shard: &ShardId| {
-            (new.contains(shard) || state.is_split_off(*shard) && state.has_slots(*shard))
+            (new.contains(shard) || state.split_offs.contains(shard) && state.has_slots(*shard))
                 && !given.contains_key(shard)
         };
         let unfilled = state.shards.keys().copied().filter(is_unfilled).collect();

@@ -1,14 +1,12 @@
 //! Connects the runners of TypeScript actors to the cluster state.
 //!
-//! Invariant: the cluster admits its first runner only when all nodes know runners. From then on, earlier releases refuse its data
-//! directories and cannot join: as owners, they would not serve the actors.
 //! Not here: the runners themselves (`clinch-runner`).
 
 use clinch_actor::BoxFuture;
 use clinch_actor::Registry;
-use clinch_membership::{ClusterState, Command, NodeState};
+use clinch_membership::{ClusterState, Command, Fact, NodeState};
 use clinch_runner::ClusterView;
-use clinch_types::{ActorError, Capability, Clock, NodeId, code, group};
+use clinch_types::{ActorError, Clock, NodeId, code, group};
 use std::sync::Arc;
 
 use crate::control::{CHANGE_MAX, Control};
@@ -42,12 +40,12 @@ impl ClusterView for RunnersInCluster {
             .watch()
             .borrow()
             .as_deref()
-            .is_some_and(ClusterState::has_runners)
+            .is_some_and(|state| state.runners_since.is_some())
     }
 
     fn until_stopped<'a>(&'a self, namespace: Option<&'a str>) -> BoxFuture<'a, Vec<String>> {
         let stopped = move |state: &ClusterState| {
-            let imports = state.imports().filter(|(name, import)| {
+            let imports = state.imports.iter().filter(|(name, import)| {
                 crate::images::replace::is_stage(import.image) && namespace.is_none_or(|only| only == *name)
             });
             Some(Vec::from_iter(imports.map(|(name, _)| name.to_owned()))).filter(|names| !names.is_empty())
@@ -71,20 +69,9 @@ impl ClusterView for RunnersInCluster {
             ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, message)
         };
         Box::pin(async move {
-            let state = self
-                .control
-                .state()
-                .ok_or_else(|| unavailable("this node is starting".into()))?;
-            if let Some(node) = state
-                .nodes
-                .values()
-                .find(|node| !node.state.is_gone() && !node.knows_runners())
-            {
-                return Err(unavailable(format!("upgrade node {} first", node.id)));
-            }
             let admitted = self
                 .control
-                .propose(Command::admit_runners(self.clock.wall()), CHANGE_MAX);
+                .propose(Command::Record(Fact::Runners(self.clock.wall())), CHANGE_MAX);
             admitted.await.map_err(|error| unavailable(error.to_string()))
         })
     }
@@ -99,8 +86,8 @@ impl ClusterView for RunnersInCluster {
         self.control.state().is_some_and(is_drained)
     }
 
-    fn supported_since(&self, capability: Capability) -> Option<clinch_types::WallMs> {
-        self.control.state()?.supported_since(capability)
+    fn literal_keys_since(&self) -> Option<clinch_types::WallMs> {
+        self.control.state()?.layouts.literal_keys_since()
     }
 
     fn has_rust_type(&self, name: &str) -> bool {

@@ -34,7 +34,7 @@ use clinch_raft::{Group, GroupParts, open_group};
 use clinch_seams::{NodeRng, Tasks};
 use clinch_shard::{Context, CrashNotes, EventHub, RemovedNamespaces, Replicas, Watchdog};
 use clinch_transport::Transport;
-use clinch_types::{Capability, Clock, NodeId, ShardId, fp, planted};
+use clinch_types::{Clock, NodeId, ShardId, fp, planted};
 use futures_util::future::try_select;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
@@ -113,7 +113,7 @@ impl LocalReplicas {
         let mut owners = self.owners.changes();
         let (mut freed, mut is_first) = (self.unopened.freed(), true);
         let freshness = &self.dispatcher.health.freshness;
-        let (mut confirmed, mut empty) = (freshness.changes(), BTreeSet::new());
+        let (mut confirmed, mut waiting) = (freshness.changes(), BTreeSet::new());
         loop {
             let state = states.borrow_and_update().clone();
             owners.mark_unchanged();
@@ -138,11 +138,6 @@ impl LocalReplicas {
                     self.unopened.clear_others();
                 }
                 let mut are_open = state.is_placed();
-                if state.is_split()
-                    && let Err(error) = self.parts.storage.mark_split()
-                {
-                    crate::error!(%error, "the layout of the data directory cannot be written");
-                }
                 for &id in &mine {
                     let _opening = self.opening.lock().await;
                     if self.groups.lock().contains_key(&id) {
@@ -155,8 +150,8 @@ impl LocalReplicas {
                     if let Err(error) = self.open(id, &state).await {
                         crate::error!(shard = %id, %error, "a replica cannot be opened");
                         are_open = false;
-                    } else if !state.has_records(id) {
-                        empty.insert(id);
+                    } else if !may_serve(&state, id) {
+                        waiting.insert(id);
                     }
                 }
                 metrics::gauge!(REPLICAS).set(state.shards_on(self.config.node).count() as f64);
@@ -168,11 +163,13 @@ impl LocalReplicas {
                 let is_recorded = state.nodes.get(&me).is_some_and(|me| me.incarnation == start);
                 let placed = (are_open && is_recorded).then(|| mine.into_iter().map(group_of).collect());
                 self.parts.dispatcher.doubts().note_placed(placed);
-                self.router.set_maps(state.route_map(&self.owners.all()), homes);
-                for id in empty.extract_if(.., |id| state.has_records(*id)) {
+                if state.layouts.is_served() {
+                    self.router.set_maps(state.route_map(&self.owners.all()), homes);
+                }
+                for id in waiting.extract_if(.., |id| may_serve(&state, *id)) {
                     if let Some(shard) = self.dispatcher.shard(id) {
                         // An error means that the replica is being closed.
-                        let _closed = shard.tx.send(ShardMsg::Filled).await;
+                        let _closed = shard.tx.send(ShardMsg::MayServe).await;
                     }
                 }
             }
@@ -248,7 +245,6 @@ impl LocalReplicas {
             troubles: self.dispatcher.calls.troubles.clone(),
             regions: Box::new(move || regions.maps().1),
             removed_namespaces: removed_namespaces(&self.control),
-            capabilities: capabilities(&self.control),
             resumed: Box::new(move || restore.borrow().as_deref().and_then(ClusterState::resumed)),
             replicas: Box::new(move || replicas_of(id, node, &router, &transport)),
             room: ShardRoom::new(id, &self.dispatcher.health, self.control.watch()),
@@ -272,8 +268,9 @@ impl LocalReplicas {
             map_version: self.map_version.clone(),
         };
         let ends = ShardEnds { ended, asked };
-        let is_empty = !state.has_records(id);
-        let (task, handle) = ShardTask::new(context, ends, group.raft.clone(), self.owners.clone(), is_empty);
+        let must_wait = !may_serve(state, id);
+        let (task, handle) =
+            ShardTask::new(context, ends, group.raft.clone(), self.owners.clone(), must_wait);
         let (parts, owners, unopened) = (self.parts.clone(), self.owners.clone(), self.unopened.clone());
         let (tasks, meters) = (self.tasks.clone(), self.control.meters().clone());
         let (reopen, mut reason) = oneshot::channel();
@@ -372,7 +369,7 @@ impl LocalReplicas {
                 continue;
             };
             let mut handed = 0;
-            let split = state.split();
+            let split = state.split;
             for (id, group) in self.open_groups() {
                 let Some(placement) = state.shards.get(&id) else {
                     continue;
@@ -442,21 +439,17 @@ fn removed_namespaces(control: &Control) -> Box<dyn Fn(u64) -> Option<RemovedNam
             version: state.version,
             names: state.access.removed.keys().cloned().collect(),
             imports: state
-                .imports()
+                .imports
+                .iter()
                 .map(|(name, import)| (name.to_owned(), import.version))
                 .collect(),
         })
     })
 }
 
-fn capabilities(control: &Control) -> Box<dyn Fn(Capability) -> bool + Send + Sync> {
-    let states = control.watch();
-    Box::new(move |capability| {
-        states
-            .borrow()
-            .as_deref()
-            .is_some_and(|state| state.supports(capability))
-    })
+/// Whether an owner may take the shard over: it has its records, and they are not older than this release serves.
+fn may_serve(state: &ClusterState, shard: ShardId) -> bool {
+    state.has_records(shard) && state.layouts.is_served()
 }
 
 fn replicas_of(shard: ShardId, me: NodeId, router: &Router, transport: &Transport) -> Replicas {

@@ -16,7 +16,7 @@ use clinch_shard::{SlotSet, last_given_slots};
 use clinch_storage::{Batch, GroupId, GroupReader, Storage};
 use clinch_transport::Class;
 use clinch_types::codec::{self, Decode, Encode};
-use clinch_types::{Capability, NodeId, RegionId, ShardId, WallMs};
+use clinch_types::{NodeId, RegionId, ShardId, WallMs};
 use openraft::ReadPolicy;
 
 use super::LocalReplicas;
@@ -63,12 +63,12 @@ pub(crate) fn needs_copy(
     shard: ShardId,
     given: impl Fn(ShardId) -> Vec<SlotSet>,
 ) -> bool {
-    match state.split().filter(|split| split.to == shard) {
+    match state.split.filter(|split| split.to == shard) {
         Some(split) => {
             let leaving = SlotSet::from_iter(state.leaving_slots(split.from));
             given(split.from).iter().any(|slots| slots.includes(&leaving))
         }
-        None => state.is_split_off(shard),
+        None => state.split_offs.contains(&shard),
     }
 }
 
@@ -79,17 +79,12 @@ pub(crate) fn changes_of(
     claims: Option<Claims>,
     now: WallMs,
 ) -> impl FnMut(&GroupReader) -> io::Result<Option<Batch>> + use<> {
-    let split = state.split().filter(|split| split.to == shard);
-    // A single shard that was split once has the slots of a cluster without splits.
-    let slots = (state.is_split() || state.supports(Capability::VersionsFromClock)).then(|| match split {
+    let split = state.split.filter(|split| split.to == shard);
+    let slots = match split {
         Some(split) => SlotSet::from_iter(state.leaving_slots(split.from)),
         None => slots_of(state, shard),
-    });
-    let mut rewrite = Rewrite::new(
-        slots,
-        claims,
-        state.supports(Capability::VersionsFromClock).then_some(now),
-    );
+    };
+    let mut rewrite = Rewrite::new(slots, claims, now);
     let has_records = state.has_records(shard) || split.is_some();
     move |reader| {
         if has_records {

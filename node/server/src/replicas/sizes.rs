@@ -26,7 +26,7 @@ impl LocalReplicas {
             let owned = |shard: &ShardId| self.owners.of(*shard) == Some(self.config.node);
             sizes.counts.lock().retain(|shard, _| owned(shard));
             // During a split, some data are in two shards.
-            if state.split().is_some() || !self.parts.storage.state_bytes().is_ok_and(|bytes| bytes > limit) {
+            if state.split.is_some() || !self.parts.storage.state_bytes().is_ok_and(|bytes| bytes > limit) {
                 continue;
             }
             for (shard, group) in self.open_groups() {

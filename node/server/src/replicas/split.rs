@@ -52,7 +52,7 @@ impl LocalReplicas {
         let mut states = self.control.watch();
         loop {
             let found = states.borrow_and_update().as_ref().and_then(|state| {
-                let split = state.split()?;
+                let split = state.split?;
                 Some((split, state.leaving_slots(split.from).into_iter().collect()))
             });
             let Some((split, slots)) = found else {

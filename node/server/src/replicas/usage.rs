@@ -27,7 +27,7 @@ pub(super) async fn run(replicas: Arc<LocalReplicas>) {
         let Some(state) = replicas
             .control
             .state()
-            .filter(|state| state.namespace_limits().next().is_some())
+            .filter(|state| !state.namespace_limits.is_empty())
         else {
             continue;
         };
@@ -39,12 +39,7 @@ pub(super) async fn run(replicas: Arc<LocalReplicas>) {
             {
                 continue;
             }
-            match count(
-                &group,
-                UsageCount::of(state.namespace_limits().map(|(name, _)| name.to_owned())),
-            )
-            .await
-            {
+            match count(&group, UsageCount::of(state.namespace_limits.keys().cloned())).await {
                 Ok(used) => {
                     replicas.dispatcher.health.usage.set_counted(shard, used);
                     counted.insert(shard, now);

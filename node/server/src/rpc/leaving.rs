@@ -87,6 +87,7 @@ mod tests {
             capacity: 1,
             state: NodeState::Up,
             actor_types: Vec::new(),
+            reads: Default::default(),
         };
         let leaving = Leaving::default();
         assert!(!leaving.has(&record));

@@ -34,7 +34,7 @@ use clinch_types::{
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::control::{Control, JoinRequest, Removed};
+use crate::control::{Control, JoinRequest, Removed, migrate};
 use crate::driver::{ListTo, NodeCalls, RemoteCall, ShardHandle};
 use crate::health::Health;
 use crate::platform::release::Release;
@@ -256,7 +256,10 @@ impl Dispatcher {
         let router = parts.router.as_ref();
         let shard = router.and_then(|router| router.shard_in(&request.target, region));
         let Some((router, shard)) = router.zip(shard) else {
-            let reason = "this node is not part of a formed cluster yet".into();
+            let reason = match self.control().and_then(|control| control.state()) {
+                Some(state) if !state.layouts.is_served() => migrate::explanation(&[]),
+                _ => "this node is not part of a formed cluster yet".into(),
+            };
             return reply.send(Err(CallError::Unavailable {
                 shard: ShardId(0),
                 reason,
@@ -426,18 +429,14 @@ impl Handler for Dispatcher {
                     None => refuse_while_starting(inbound),
                 }
             }
-            kinds::CAN_REGIONS
-            | kinds::CAN_COPIES
-            | kinds::CAN_COPY_BOTH_WAYS
-            | kinds::CAN_LAYOUT_6
-            | kinds::CAN_LAYOUT_7
-            | kinds::CAN_LAYOUT_8
-            | kinds::CAN_LAYOUT_9 => match self.parts.load().storage.clone() {
-                Some(storage) => self
-                    .tasks
-                    .spawn_until_stop(regions::confirm_support(storage, inbound)),
-                None => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is stopping")),
-            },
+            kinds::CAN_REGIONS | kinds::CAN_COPIES | kinds::CAN_COPY_BOTH_WAYS | kinds::CAN_LAYOUT => {
+                match self.parts.load().storage.clone() {
+                    Some(storage) => self
+                        .tasks
+                        .spawn_until_stop(regions::confirm_support(storage, inbound)),
+                    None => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is stopping")),
+                }
+            }
             kinds::STATUS => respond(inbound, &Incarnation(self.incarnation.load(Ordering::Relaxed))),
             kinds::RELEASE => respond(inbound, &Release::own()),
             kinds::SILENT => match self.parts.load().raft.as_ref() {
@@ -468,7 +467,7 @@ impl Handler for Dispatcher {
             kinds::OVERVIEW => self.serve_overview(inbound),
             kinds::LEAVING => self.leaving.request(inbound, self.health.is_unverified()),
             kinds::ACCESS => self.tasks.spawn_until_stop(self.access.clone().answer(inbound)),
-            kinds::CAN_GROW | kinds::CAN_SPLIT => respond(inbound, &()),
+            kinds::CAN_GROW | kinds::CAN_SPLIT | kinds::CAN_LAYOUT_9 => respond(inbound, &()),
             kinds::JOIN | kinds::COMMAND | kinds::LOAD | kinds::SIZES | kinds::STORED => {
                 match self.parts.load().control.as_ref() {
                     Some(control) => control.request(inbound),

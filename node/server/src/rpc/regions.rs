@@ -14,7 +14,8 @@ use clinch_shard::ReplyTo;
 use clinch_storage::{RegionsMark, Storage};
 use clinch_transport::{Inbound, PeerId, Refusal, RefusalCode};
 use clinch_types::{
-    CallError, CallRequest, Clock, Consistency, Grant, NodeId, Outcome, RegionHint, RegionId, ShardId, Target,
+    CallError, CallRequest, Clock, Consistency, Grant, LAYOUT_NEWEST, NodeId, Outcome, RegionHint, RegionId,
+    ShardId, Target,
 };
 use tokio::time::Instant;
 
@@ -99,19 +100,20 @@ pub(crate) fn is_settled(control: &Control, request: &CallRequest) -> bool {
     }
 }
 
-/// Confirms to another node that this one supports regions, or copies of namespaces. The data directory is first marked so that earlier releases refuse it.
+/// Confirms to another node that this one has marked its data directory, for regions or with a layout.
 pub(crate) async fn confirm_support(storage: Storage, inbound: Inbound) {
     let PeerId::Node(_) = inbound.from else {
         let text = format!("{} is not a node", inbound.from);
         return inbound.refuse(Refusal::new(RefusalCode::Forbidden, text));
     };
-    let marked = match inbound.kind {
-        kinds::CAN_REGIONS => storage.mark_regions(),
-        kinds::CAN_LAYOUT_6 => storage.mark_layout(6),
-        kinds::CAN_LAYOUT_7 => storage.mark_layout(7),
-        kinds::CAN_LAYOUT_8 => storage.mark_layout(8),
-        kinds::CAN_LAYOUT_9 => storage.mark_layout(9),
-        _ => storage.mark_copies(),
+    let marked = match (inbound.kind, &inbound.body[..]) {
+        (kinds::CAN_LAYOUT, &[layout @ ..=LAYOUT_NEWEST, 1]) => storage.mark_layout(layout),
+        (kinds::CAN_LAYOUT, [..=LAYOUT_NEWEST, 0]) => Ok(()),
+        (kinds::CAN_LAYOUT, _) => {
+            let text = format!("this release reads layouts up to {LAYOUT_NEWEST}");
+            return inbound.refuse(Refusal::new(RefusalCode::Invalid, text));
+        }
+        _ => storage.mark_regions(),
     };
     match marked {
         Ok(()) => respond(inbound, &()),

@@ -356,9 +356,8 @@ async fn a_cluster_of_the_first_release_gets_a_second_region() {
     }
     let shop = us.in_namespace("shop").raw("counter", "c0");
     assert_eq!(shop.action::<i64>("increment", (1,)).await.unwrap(), 1);
-    // Programs without regions refuse the folder by this number.
     let layout = std::fs::read_to_string(folder.join("data/layout")).unwrap();
-    assert_eq!(layout.split(' ').next(), Some("4"));
+    assert_eq!(layout, "9 regions");
     tokio::time::timeout(PATIENCE, world.cluster.stop_all())
         .await
         .expect("it stops");
@@ -457,5 +456,9 @@ async fn g9_a_node_without_the_mark_for_regions_asks_the_cluster_about_an_unknow
     );
     let (_, known) = world.request("GET", "/namespaces", &Value::Null).await;
     assert!(known.to_string().contains("\"late\""), "{known}");
-    assert!(std::fs::read_to_string(&layout).unwrap().starts_with("9 regions"));
+    assert!(
+        std::fs::read_to_string(&layout)
+            .unwrap()
+            .starts_with("10 regions")
+    );
 }

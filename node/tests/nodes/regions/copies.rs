@@ -256,7 +256,6 @@ async fn a_copy_opens_whole(engine: StorageEngine) {
     for (number, config) in (1..).zip(&mut world.cluster.configs) {
         config.data_dir = folder.join(format!("node-{number}/data"));
     }
-    // Programs without copies refuse the folder by this number.
     let layout = std::fs::read_to_string(folder.join("node-1/data/layout")).unwrap();
     assert_eq!(layout, "5");
     world.start_all().await;

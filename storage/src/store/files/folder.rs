@@ -8,16 +8,12 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-
-use clinch_types::Capability;
 
 use super::Engine;
 use super::database::{Database, damage};
 use super::redb::Redb;
 use super::sled::{self, Sled};
 use crate::disk::{Disk, FileDisk, sync_path};
-use crate::layout::{self, StoreFormat};
 
 const SLED: &str = "state";
 const REDB: &str = "state.redb";
@@ -48,7 +44,6 @@ pub(super) struct Folder {
     pub(super) cache_bytes: u64,
     /// Bytes of large values that may stay in sled.
     pub(super) large_bytes: u64,
-    has_seen_compact_pages: Arc<AtomicBool>,
 }
 
 impl Folder {
@@ -57,7 +52,6 @@ impl Folder {
             disk: Arc::new(disk.without_lock()),
             cache_bytes,
             large_bytes: 4 * cache_bytes,
-            has_seen_compact_pages: Arc::default(),
         }
     }
 
@@ -98,23 +92,6 @@ impl Folder {
         let (needed, free) = (needed.div_ceil(1 << 20), free >> 20);
         let text = format!("a copy of the state store needs {needed} MiB, but the disk has {free} MiB free");
         Err(io::Error::new(io::ErrorKind::StorageFull, text))
-    }
-
-    /// Keeps the releases away that cannot read a format. Durable on return.
-    pub(super) fn mark(&self, format: StoreFormat) -> io::Result<()> {
-        layout::add_format(&*self.disk, format)
-    }
-
-    /// Whether the directory has [`Capability::CompactPages`].
-    pub(super) fn has_compact_pages(&self) -> io::Result<bool> {
-        if !self.has_seen_compact_pages.load(Ordering::Acquire)
-            && layout::supports(&*self.disk, Capability::CompactPages)?
-        {
-            // Another thread may have renamed the file a moment ago.
-            self.sync()?;
-            self.has_seen_compact_pages.store(true, Ordering::Release);
-        }
-        Ok(self.has_seen_compact_pages.load(Ordering::Acquire))
     }
 
     /// Makes the names in the data directory durable.
@@ -162,10 +139,8 @@ impl Folder {
 
     /// Opens a database at a start. An empty one of sled is created if there is none.
     pub(super) fn open(&self, engine: Engine) -> io::Result<Box<dyn Database>> {
-        match engine {
-            Engine::Sled => sled::make_safe(&self.path(engine))?,
-            // The file may be from a backup that was copied over an older directory.
-            Engine::Redb => self.mark(StoreFormat::Redb)?,
+        if engine == Engine::Sled {
+            sled::make_safe(&self.path(engine))?;
         }
         self.sync()?;
         self.reopen(engine)
@@ -208,13 +183,9 @@ impl Folder {
     /// Gives a copy the name of the database. Both are closed. Durable after [`Self::sync`].
     pub(super) fn install_copy(&self, engine: Engine) -> io::Result<()> {
         let path = self.path(engine);
-        match engine {
-            Engine::Sled if !path.exists() => {}
-            Engine::Sled => {
-                sled::wait_until_closed(&path)?;
-                fs::rename(&path, self.dir().join(SLED_REPLACED))?;
-            }
-            Engine::Redb => self.mark(StoreFormat::Redb)?,
+        if engine == Engine::Sled && path.exists() {
+            sled::wait_until_closed(&path)?;
+            fs::rename(&path, self.dir().join(SLED_REPLACED))?;
         }
         fs::rename(self.copy_path(engine), path)
     }
@@ -222,7 +193,7 @@ impl Folder {
     pub(super) fn open_at(&self, engine: Engine, path: &Path) -> io::Result<Box<dyn Database>> {
         Ok(match engine {
             Engine::Sled => Box::new(Sled::open(path, self)?),
-            Engine::Redb => Box::new(Redb::open(path, self, 3 * self.cache_bytes)?),
+            Engine::Redb => Box::new(Redb::open(path, 3 * self.cache_bytes)?),
         })
     }
 

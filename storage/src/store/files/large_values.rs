@@ -72,7 +72,7 @@ impl LargeValues {
         if !path.try_exists()? {
             return Err(damage(format!("{FILE} is missing")));
         }
-        let file = Redb::open(&path, folder, folder.cache_bytes)?;
+        let file = Redb::open(&path, folder.cache_bytes)?;
         let last = file.scan(Page {
             range: (Bound::Unbounded, Bound::Unbounded),
             pairs_max: 1,

@@ -22,7 +22,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use clinch_types::Capability;
 use parking_lot::{MappedRwLockReadGuard, Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use tokio::time::Instant;
 
@@ -49,9 +48,6 @@ pub struct FileStore {
     file_check: Mutex<FileCheck>,
     set_aside: Option<PathBuf>,
 }
-
-/// The name of [`FileStore`] in the releases that had only sled.
-pub type SledStore = FileStore;
 
 impl FileStore {
     /// Opens the store with the engine that suits the file system; see [`Self::open_with`].
@@ -87,13 +83,14 @@ impl FileStore {
         let mut folder = Folder::new(disk, cache_bytes);
         folder.large_bytes = large_bytes;
         let failed = |action: &str| OpenError::io(format!("{action} in {}", disk.dir().display()));
+        layout::migrate(disk).map_err(failed("raise the layout"))?;
         folder
             .clean_up()
             .map_err(failed("delete temporary files of the state store"))?;
         let engine = Engine::choose(&folder, wanted)?;
         let open = || {
             // With digests, the sound groups can be kept.
-            if !layout::supports(disk, Capability::StoredDigests)? || !folder.has(engine) {
+            if !folder.has(engine) {
                 folder.check_noted_damage()?;
             }
             migration::prepare(&folder, engine)?;

@@ -12,19 +12,17 @@ use bytes::Bytes;
 use redb::{Durability, ReadableDatabase as _, ReadableTable as _, TableDefinition};
 
 use super::database::{Database, Page, checking, damage, guarded, pair_bytes, when_unlocked};
-use super::folder::Folder;
 use super::{flag, redb_value};
 use crate::store::KeyWrite;
 
 const TABLE: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("state");
-/// Exists only with layout 7.
+/// Created by the first write.
 const TAILS: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("tails");
 
 /// redb in a file.
 pub(super) struct Redb {
     db: redb::Database,
     path: PathBuf,
-    folder: Folder,
 }
 
 impl fmt::Debug for Redb {
@@ -52,7 +50,7 @@ impl Redb {
         })
     }
 
-    pub(super) fn open(path: &Path, folder: &Folder, cache_bytes: u64) -> io::Result<Self> {
+    pub(super) fn open(path: &Path, cache_bytes: u64) -> io::Result<Self> {
         let db = checking(path, "open", || {
             // A file that is copied into the folder of sled inherits the flag.
             flag::clear(&File::open(path)?);
@@ -63,7 +61,6 @@ impl Redb {
         let redb = Self {
             db,
             path: path.to_owned(),
-            folder: folder.clone(),
         };
         redb.read("open", |_, _| Ok(()))?;
         Ok(redb)
@@ -106,22 +103,15 @@ impl Database for Redb {
             let mut writing = self.db.begin_write().map_err(failure)?;
             writing.set_durability(Durability::None).map_err(failure)?;
             let mut table = writing.open_table(TABLE).map_err(failure)?;
-            let tails = self
-                .folder
-                .has_compact_pages()?
-                .then(|| writing.open_table(TAILS));
-            let (mut tails, mut growth) = (tails.transpose().map_err(failure)?, 0);
+            let (mut tails, mut growth) = (writing.open_table(TAILS).map_err(failure)?, 0);
             for (key, value) in writes {
-                let encoded = value
-                    .as_ref()
-                    .map(|value| redb_value::encode(key, value, tails.is_some()));
+                let encoded = value.as_ref().map(|value| redb_value::encode(key, value));
                 let (head, tail) = encoded.unzip();
                 let tail = tail.flatten();
                 let old = set(&mut table, key, head.as_deref())?;
                 let mut old_len = old.as_ref().map(|old| redb_value::len(old.value()));
-                if let Some(tails) = &mut tails
-                    && (tail.is_some() || old.is_some_and(|old| redb_value::may_have_tail(key, old.value())))
-                    && let Some(old_tail) = set(tails, key, tail.as_deref())?
+                if (tail.is_some() || old.is_some_and(|old| redb_value::may_have_tail(key, old.value())))
+                    && let Some(old_tail) = set(&mut tails, key, tail.as_deref())?
                 {
                     old_len = old_len.map(|len| len + redb_value::len(old_tail.value()));
                 }

@@ -2,7 +2,7 @@
 //!
 //! redb checks its own checksums only in a repair, so each value is followed by the CRC-32C of its key and itself.
 //!
-//! redb rounds a large pair up to a power of two, so a page of SQLite with its key would take 8 KiB. With layout 7, such a value is split:
+//! redb rounds a large pair up to a power of two, so a page of SQLite with its key would take 8 KiB. Such a value is split:
 //! its *head* fills a power of two, and its *tail* has the same key in a second table. A head is followed by its inverted checksum, and a
 //! tail by the checksum of the whole value.
 
@@ -18,12 +18,12 @@ const PAGE: usize = 4096;
 const PAGE_HEADER: usize = 12;
 
 /// The bytes for the first table, and the tail if the value is split.
-pub(super) fn encode(key: &[u8], value: &[u8], may_split: bool) -> (Vec<u8>, Option<Vec<u8>>) {
+pub(super) fn encode(key: &[u8], value: &[u8]) -> (Vec<u8>, Option<Vec<u8>>) {
     let size = PAGE_HEADER + key.len() + value.len() + CHECKSUM;
     let filled = 1 << size.ilog2();
     let excess = size - filled;
     // A longer tail would not save enough to pay for its read.
-    if !may_split || filled < PAGE || !(1..=(filled / 4).min(value.len())).contains(&excess) {
+    if filled < PAGE || !(1..=(filled / 4).min(value.len())).contains(&excess) {
         return (with_checksum(value, checksum(key, value)), None);
     }
     let (head, tail) = value.split_at(value.len() - excess);
@@ -87,21 +87,14 @@ mod tests {
     fn stored_bytes_of_a_split_value_stay_as_they_are() {
         let head = [&[7; 4077][..], &[228, 132, 126, 234]].concat();
         let tail = [&[7; 24][..], &[161, 120, 144, 12]].concat();
-        assert_eq!(
-            encode(b"key", &[7; 4101], true),
-            (head.clone(), Some(tail.clone()))
-        );
+        assert_eq!(encode(b"key", &[7; 4101]), (head.clone(), Some(tail.clone())));
         assert_eq!(decode(b"key", &head, || Ok(tail)).unwrap(), [7; 4101][..]);
         assert!(may_have_tail(b"key", &head));
-        assert_eq!(encode(b"key", &[7; 4101], false).1, None, "before layout 7");
     }
 
     #[test]
     fn missing_or_foreign_tail_is_damage() {
-        let (head, foreign) = (
-            encode(b"key", &[7; 4101], true).0,
-            encode(b"key", &[8; 4101], true).1,
-        );
+        let (head, foreign) = (encode(b"key", &[7; 4101]).0, encode(b"key", &[8; 4101]).1);
         for tail in [Vec::new(), foreign.unwrap()] {
             assert_eq!(
                 decode(b"key", &head, || Ok(tail)).unwrap_err().kind(),

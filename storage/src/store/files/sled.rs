@@ -18,7 +18,6 @@ use super::database::{Database, Page, checking, damage, guarded, is_damage, pair
 use super::flag;
 use super::folder::{self, Folder};
 use super::large_values::{self, LargeValues, is_large};
-use crate::layout::StoreFormat;
 use crate::store::KeyWrite;
 
 /// The file with sled's pages.
@@ -40,7 +39,7 @@ pub(super) fn make_safe(dir: &Path) -> io::Result<()> {
     flag::make_synchronous(dir, &[BLOBS], &[DB])
 }
 
-/// Bytes of large values that may stay in sled. Up to this amount, the folder keeps the format of the earlier releases.
+/// Bytes of large values that may stay in sled.
 pub(super) fn large_bytes_max(folder: &Folder) -> u64 {
     // To delete them, sled may write several times their size. That must fit into the reserve of a small disk.
     let disk = crate::Volume::of(folder.dir())
@@ -122,7 +121,6 @@ impl Sled {
                 return Ok(None);
             }
             let large = LargeValues::create(&self.dir, &self.folder)?;
-            self.folder.mark(StoreFormat::LargeValues)?;
             self.db.insert(TAG, &large.tag[..]).map_err(failure)?;
             self.large.get_or_init(|| large);
         }

@@ -301,7 +301,6 @@ impl World {
             .note_replicated(true)
             .unwrap();
         copy.overwrite("node.meta", member.read("node.meta").unwrap());
-        copy.overwrite("layout", b"7".to_vec());
         let store = Arc::new(DiskStore::open(copy.mount()).unwrap());
         copy.set_faults(SimFaults {
             power_fails_after: Some(self.rng.random_range(0..150)),

@@ -1,8 +1,8 @@
 //! `/cluster/settings`: changes the number of replicas of each shard, or the layout. `GET /cluster` shows both.
 
 use axum::response::Response;
-use clinch_membership::LAYOUT_NEWEST;
 use clinch_membership::limits::REPLICAS_MAX;
+use clinch_types::LAYOUT_NEWEST;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -38,7 +38,7 @@ pub(crate) async fn answer(gateway: &Gateway, request: &RouteRequest) -> Result<
 async fn set_layout(gateway: &Gateway, layout: i64) -> Result<Response, HttpError> {
     let Ok(number @ 6..=LAYOUT_NEWEST) = u8::try_from(layout) else {
         let text = format!(
-            "layout is {layout}: choose 6 to {LAYOUT_NEWEST}, the newest one. A cluster never goes back to an earlier layout"
+            "layout is {layout}: choose {LAYOUT_NEWEST}, the newest one. A cluster never goes back to an earlier layout"
         );
         return Err(HttpError::invalid_input(text));
     };

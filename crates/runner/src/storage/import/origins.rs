@@ -1,7 +1,7 @@
 //! The origins of all actors that were imported into a namespace, in the KV store of the actor with its pools.
 //!
 //! An entry outlasts its actor, so that a repeated import does not bring back an actor that was destroyed here.
-//! On disk, in layout 7: the key is `o` and the origin, and the value is an [`Entry`].
+//! On disk: the key is `o` and the origin, and the value is an [`Entry`].
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The turns of a storage actor for an import, and the part of its record that they keep. That part is on disk, in layout 7.
+//! The turns of a storage actor for an import, and the part of its record that they keep. That part is on disk.
 
 use bincode::{Decode, Encode};
 use clinch_actor::{Ctx, Error};

@@ -1,4 +1,4 @@
-// Pages that are stored as patches: of a dictionary for large states, and with layout 9 of their own earlier version.
+// Pages that are stored as patches: of a dictionary for large states, and of their own earlier version.
 import { execFileSync } from "node:child_process";
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
@@ -65,13 +65,6 @@ const scenarios = {
 		assert.ok(bytes > 0 && bytes < 50_000, `${bytes} bytes of log for each change`);
 		await document.checkAfterKill();
 		return `${bytes} bytes`;
-	},
-
-	async "layout 7 gets no patches of single pages"(t) {
-		const document = await documentOf(t);
-		await document.splice(0, 0, 3000);
-		const bytes = await loggedFor(t, () => document.splice(100, 1, 1));
-		assert.ok(bytes > 2500, `${bytes} bytes of log for each change`);
 	},
 
 	async "new rows in the pages that a state has freed leave its dictionary"(t) {

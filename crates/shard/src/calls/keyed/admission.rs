@@ -1,6 +1,6 @@
 //! Decides whether a call with an idempotency key runs, waits for the first one, gets its answer, or is refused.
 //!
-//! Invariant: records are read whatever layout this node knows of, and a call with another fingerprint learns nothing of the answer.
+//! Invariant: a call with another fingerprint learns nothing of the answer.
 //! Not here: finding the region of the actor. That comes first, because it may bring the records.
 
 use std::io;
@@ -8,8 +8,8 @@ use std::io;
 use clinch_actor::Durability;
 use clinch_types::keyed::{self as call_key, Answer, CallKey, Idempotency, Keyed, Progress, Step};
 use clinch_types::{
-    ActorError, ActorId, CallError, CallMeta, CallOp, CallReply, CallRequest, Capability, Epoch, Key,
-    RequestId, SessionId, Target, Version, code, codec, group, hash_128, hosted,
+    ActorError, ActorId, CallError, CallMeta, CallOp, CallReply, CallRequest, Epoch, Key, RequestId,
+    SessionId, Target, Version, code, codec, group, hash_128, hosted,
 };
 
 use super::Call;
@@ -168,11 +168,7 @@ impl Keys<'_> {
             }
             // The queue or the node of the runner recognises it.
             Ok(Some((_, Progress::Begun(_)))) => Idempotency::Replayed,
-            Ok(None)
-                if !self.context.supports(Capability::IdempotencyKeys)
-                    || (place.kind == Kind::Lossy && key.is_http)
-                    || self.calls.knows(sent_as) =>
-            {
+            Ok(None) if (place.kind == Kind::Lossy && key.is_http) || self.calls.knows(sent_as) => {
                 return Ok(self.run_as(sent_as, told(call, Idempotency::Ignored)));
             }
             Ok(None) => Idempotency::First,
@@ -256,10 +252,7 @@ impl Keys<'_> {
             let message = format!("there is no TypeScript actor {actor}");
             return Ok(Err(ActorError::new(group::ACTOR, code::NOT_FOUND, message).into()));
         };
-        if self.moves.is_under_way(actor)
-            || self.commit.full()
-            || !self.context.supports(Capability::IdempotencyKeys)
-        {
+        if self.moves.is_under_way(actor) || self.commit.full() {
             let reason =
                 "the idempotency key cannot be recorded now: its actor moves, or its owner is behind".into();
             return Ok(Err(CallError::Unavailable { shard, reason }));

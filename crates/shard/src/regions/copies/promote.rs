@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clinch_actor::Error;
-use clinch_types::{ActorId, Capability, Homes, SwitchStage, codec, limit};
+use clinch_types::{ActorId, Homes, SwitchStage, codec, limit};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -296,11 +296,7 @@ impl Copies<'_> {
             Some(RecordKind::State)
                 if stage_of(&self.state.homes, namespace) != Some(SwitchStage::Clearing) =>
             {
-                let now = self
-                    .context
-                    .supports(Capability::VersionsFromClock)
-                    .then(|| self.context.clock.wall());
-                above_lost(value, now)?.into()
+                above_lost(value, self.context.clock.wall())?.into()
             }
             // Written with the record of the actor.
             Some(RecordKind::EpochOffset) => return Ok(()),

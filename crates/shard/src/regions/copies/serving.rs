@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use clinch_types::{
-    ActorId, CallError, Capability, Grant, Homes, RegionHint, RegionId, SwitchStage, Target, codec, wire,
+    ActorId, CallError, Grant, Homes, RegionHint, RegionId, SwitchStage, Target, codec, wire,
 };
 
 use super::promote::JUMP;
@@ -174,9 +174,7 @@ impl Serving<'_> {
         };
         let epoch_offset: u64 = codec::decode(&epoch_offset).map_err(io::Error::other)?;
         // The offset may be from an earlier promotion, if the namespace was unpinned since.
-        Ok(epoch_offset >= JUMP
-            && (!self.context.supports(Capability::RegionSwitches)
-                || self.commit.get(&keys::promoted(id))?.is_some()))
+        Ok(epoch_offset >= JUMP && self.commit.get(&keys::promoted(id))?.is_some())
     }
 
     /// Whether the actors in memory are those that this region serves, as far as this node knows.

@@ -20,7 +20,7 @@ use crate::store::kinds::RecordKind;
 pub(crate) use self::steps::Stepper;
 pub use self::steps::{HomeKey, KeysPage, SwitchStep, SwitchTask};
 
-/// Layout 9: the end of the name in the key of a mark. The value has the cluster and the step.
+/// The end of the name in the key of a mark. The value has the cluster and the step.
 const SUFFIX: &str = " switched";
 
 /// Why an ownership does not serve a namespace.

@@ -6,9 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use clinch_actor::Error;
-use clinch_types::{
-    ActorError, ActorId, CallOp, CallReply, Capability, Grant, Target, Version, codec, group, planted,
-};
+use clinch_types::{ActorError, ActorId, CallOp, CallReply, Grant, Target, Version, codec, group, planted};
 use tokio::time::Instant;
 
 use crate::regions::homes::{has_all_back, put_grant, read_grant};
@@ -126,7 +124,6 @@ impl Shard {
             let pause = if is_missing { ASK_SELDOM } else { ASK_AGAIN };
             incoming.ask_at = Some(Instant::now() + pause);
             if is_missing
-                && self.context.supports(Capability::MissingMoveSources)
                 && let Some(mut moved) = moves::moved_records(&self.commit, id)?
                 && moved.is_missing.0.replace(()).is_none()
             {

@@ -249,12 +249,10 @@ async fn key_of_work_that_a_restore_repeats_is_the_same_and_that_of_a_fork_is_no
 
 #[tokio::test(start_paused = true)]
 async fn key_of_a_round_comes_from_its_message_also_in_a_run_from_before_layout_8() {
-    for nests in 0..4 {
-        let (engine, till, provider) = start();
-        engine.set_layout_8(false);
-        till.serve(nests).launch().await.unwrap();
-        let image = export(&engine).await;
-        engine.set_layout_8(true);
+    for log in crate::old_work::logs("waiting-loops") {
+        let provider = Provider::default();
+        let engine = log.open(registry(&provider)).await;
+        let (till, image) = (engine.get::<Till>("a"), export(&engine).await);
         for (ticket, payers) in [(1, ["ada", "bob"]), (2, ["bob", "cyd"])] {
             for payer in payers {
                 till.queue("sales")
@@ -283,31 +281,26 @@ async fn key_of_a_step_is_not_changed_by_a_message_beside_it_nor_by_a_second_app
         till.beside_run().result().await.unwrap();
     }
     assert_eq!(provider.counts(), [7, 2, 2]);
-    engine.set_layout_8(false);
-    assert!(
-        image
-            .import(&engine, 3)
-            .await
-            .unwrap_err()
-            .message()
-            .contains("clinch set layout 8")
-    );
 }
 
+/// A loop has taken three messages without causes, each after a restore.
 #[tokio::test(start_paused = true)]
-async fn key_of_a_new_message_is_new_after_a_restore_at_layout_7() {
-    let (engine, till, provider) = start();
-    engine.set_layout_8(false);
-    // The versions of imports tell their time from the third week of 2026 on.
-    engine.jump_clock(1000 * HOUR);
-    till.serve(0).launch().await.unwrap();
-    let image = export(&engine).await;
-    for (ticket, payer) in [(1, "ada"), (2, "bob"), (3, "cyd")] {
-        till.queue("sales").push(payer).await.unwrap();
-        sleep(SECOND).await;
-        image.import(&engine, ticket).await.unwrap();
+async fn key_of_a_message_from_layout_7_stays_the_same_wherever_the_upgrade_comes() {
+    let (log, mut repeated) = (&crate::old_work::logs("restored-loop")[0], 0);
+    let old = log.calls_until(usize::MAX);
+    assert_eq!(Provider(Arc::new(Mutex::new(old.clone()))).counts(), [3, 3, 3]);
+    for end in 0..=log.batches.len() {
+        let provider = Provider::default();
+        let engine = Engine::start_on(&log.batches[..end], registry(&provider)).await;
+        engine.jump_clock(1001 * HOUR);
+        sleep(60 * SECOND).await;
+        engine.stop().await;
+        for call in provider.0.lock().unwrap().iter() {
+            assert!(old.contains(call), "{call:?} after {end} batches");
+            repeated += 1;
+        }
     }
-    assert_eq!(provider.counts(), [3, 3, 3]);
+    assert!(repeated >= 6, "{repeated}");
 }
 
 #[tokio::test(start_paused = true)]

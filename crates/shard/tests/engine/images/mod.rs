@@ -330,13 +330,10 @@ async fn import_of_wrong_records_changes_nothing_and_its_stage_expires() {
     refuses("no code", &|image| image.name = name("other", "a")).await;
     let far = ActorId::new(RegionId(1), image.id().slot(), 1);
     refuses("--as", &|image| image.plan.keeps = Some((far, engine.now()))).await;
-    engine.set_layout_7(false);
-    refuses("layout 7", &|_| {}).await;
     assert!(of_imports(&engine) > ENTRIES);
     engine.jump_clock(HOUR);
     sleep(Duration::from_secs(5)).await;
     assert_eq!((of_imports(&engine), book.edition().await.unwrap()), (0, 3));
-    engine.set_layout_7(true);
     engine.set_full(true);
     refuses("full", &|_| {}).await;
 }

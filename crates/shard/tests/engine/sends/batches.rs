@@ -83,15 +83,13 @@ async fn got(engine: &Engine) -> Vec<u32> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sends_share_their_rounds_once_the_cluster_has_layout_8() {
-    for (has_layout_8, kinds, bytes, rounds) in [
-        (true, "a".repeat(1000), 0, 1..=6),
-        (true, "akqt".repeat(25), 0, 1..=3),
-        (true, "a".repeat(6), 400_000, 5..=5),
-        (false, "a".repeat(20), 0, 41..=41),
+async fn sends_share_their_rounds() {
+    for (kinds, bytes, rounds) in [
+        ("a".repeat(1000), 0, 1..=6),
+        ("akqt".repeat(25), 0, 1..=3),
+        ("a".repeat(6), 400_000, 5..=5),
     ] {
         let engine = start();
-        engine.set_layout_8(has_layout_8);
         post(&engine, &kinds, bytes).await;
         pass(1).await;
         assert!(

@@ -206,22 +206,6 @@ async fn failed_sends_and_a_pause_follow_their_actor_and_the_sends_outlive_it_fo
 }
 
 #[tokio::test(start_paused = true)]
-async fn cluster_without_layout_7_runs_the_hook_and_stores_no_new_record() {
-    let engine = Engine::start(registry());
-    engine.set_layout_7(false);
-    pay(&engine, "payer", "deposit", "invalid", 1).await;
-    pass(1).await;
-    assert_eq!(
-        (heard(&engine, "payer").await.len(), failed(&engine).await.len()),
-        (1, 0)
-    );
-    let refused = engine
-        .ask(id_of(&engine, "payer").await, CallOp::Pause { on: true })
-        .await;
-    assert!(refused.unwrap_err().message().contains("clinch set layout 7"));
-}
-
-#[tokio::test(start_paused = true)]
 async fn g5_keys_count_for_sends_and_schedules_and_a_failure_does_not_use_one_up() {
     let engine = Engine::start(registry());
     for (from, key) in [("a", "1"), ("a", "1"), ("b", "1"), ("a", "2")] {

@@ -111,17 +111,6 @@ fn sql_migration_that_cannot_run_is_refused_with_the_registry() {
     );
 }
 
-#[tokio::test(start_paused = true)]
-async fn sql_needs_layout_6() {
-    let (engine, base) = start();
-    engine.set_layout_6(false);
-    let error = base.counts().await.unwrap_err();
-    assert!(error.message().contains("`clinch set layout 6`"), "{error}");
-    assert_eq!(records(&engine, b'd') + records(&engine, b'p'), 0);
-    engine.set_layout_6(true);
-    assert_sound(&base).await;
-}
-
 const MARKED: &str = "/* clinch:backward-compatible */ ALTER TABLE notes ADD COLUMN at";
 const UNMARKED: &str = "ALTER TABLE notes ADD COLUMN other";
 release!(Marked, sql = [CREATE, MARKED]);

@@ -40,7 +40,7 @@ fn start_with_log(region: u16) -> (Engine, BaseHandle) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sql_insert_logs_little_with_layout_8_and_whole_pages_without() {
+async fn sql_insert_logs_little() {
     let (engine, base) = start_with_log(0);
     let bytes = || {
         logged(&engine)
@@ -48,17 +48,12 @@ async fn sql_insert_logs_little_with_layout_8_and_whole_pages_without() {
             .map(|(key, value)| key.len() + value.as_ref().map_or(0, Vec::len))
             .sum::<usize>()
     };
-    engine.set_layout_8(false);
     insert(&base, 0..300).await;
-    assert_eq!(count(&engine), 0);
-    engine.set_layout_8(true);
     let before = bytes();
     insert(&base, 300..500).await;
     let each = (bytes() - before) / 200;
     assert!(each < 1700, "{each} bytes for a row in two tables and an index");
 
-    // The next owner may not know the layout yet.
-    engine.set_layout_8(false);
     engine.restart(registry()).await;
     insert(&base, 500..502).await;
     engine.restart(registry()).await;
@@ -85,10 +80,16 @@ async fn sql_patches_move_as_whole_pages_and_end_with_their_actor() {
 
 #[tokio::test(start_paused = true)]
 async fn sql_image_from_the_writes_of_a_backup_has_whole_pages() {
-    let pages = async |has_patches| {
-        let (engine, base) = start_with_log(0);
-        engine.set_layout_8(has_patches);
+    let pages = async |has_patches: bool| {
+        let (mut engine, base) = start_with_log(0);
         insert(&base, 0..50).await;
+        if !has_patches {
+            // A move writes the pages whole.
+            let (new, _) = start_with_log(1);
+            engine.send_moves_to(&new);
+            crate::record_kinds::move_actor(base.resolve().await.unwrap(), &engine, &new, RegionId(1)).await;
+            engine = new;
+        }
         assert_eq!(count(&engine) > 0, has_patches);
         let name = Name {
             namespace: "default".into(),
@@ -101,7 +102,10 @@ async fn sql_image_from_the_writes_of_a_backup_has_whole_pages() {
             fold.apply(&key, value.as_deref()).unwrap();
         }
         fold.end_shard().unwrap();
-        crate::images::rows_of(&fold, &fold.actor(&name).unwrap().unwrap())
+        let mut rows = crate::images::rows_of(&fold, &fold.actor(&name).unwrap().unwrap());
+        rows.retain(|(key, _)| matches!(key[0], b'p' | b'd'));
+        assert!(rows.len() > 3);
+        rows
     };
     assert!(pages(true).await == pages(false).await);
 }

@@ -122,8 +122,7 @@ pub(super) async fn compare(seed: u64) {
                 base = engine.get::<Base>("a");
             }
             3 | 4 => assert_same(&base, &plain).await,
-            5 => engine.set_layout_8(false),
-            _ => engine.set_layout_8(true),
+            _ => {}
         }
         has_patched |= patches::count(&engine) > 0;
         kinds.insert(kind);

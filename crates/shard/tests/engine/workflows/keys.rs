@@ -192,8 +192,8 @@ impl Payer {
     }
 }
 
-/// Runs the program to its end. Returns whether the power was cut. An old run begins at layout 7.
-async fn run(program: &Part, batch: u32, is_old: bool) -> bool {
+/// Runs the program to its end. Returns whether the power was cut.
+async fn run(program: &Part, batch: u32) -> bool {
     EXECUTIONS.set(0);
     TIMING.set(batch);
     let engine = Engine::start(Registry::new().actor::<Payer>());
@@ -203,15 +203,12 @@ async fn run(program: &Part, batch: u32, is_old: bool) -> bool {
         .idempotency_key("supply")
         .await
         .unwrap();
-    engine.set_layout_8(!is_old);
     engine.cut_power_at(engine.committed().0 + batch as usize, false);
     payer
         .begin(program.clone())
         .idempotency_key("begin")
         .await
         .unwrap();
-    sleep(Duration::from_millis(batch.into())).await;
-    engine.set_layout_8(true);
     sleep(2 * SECOND).await;
     assert_eq!(
         code_of(payer.play_run().result().await),
@@ -223,22 +220,19 @@ async fn run(program: &Part, batch: u32, is_old: bool) -> bool {
     was_cut
 }
 
-async fn check(seed: u64, is_free: bool, is_old: bool) {
+async fn check(seed: u64, is_free: bool) {
     let rng = NodeRng::new(Some(seed));
     for _ in 0..30 {
         let program = random_part(&rng, &Cell::new(1), 3, is_free);
         let (mut keys, mut works) = (BTreeMap::new(), BTreeMap::new());
         for batch in 1.. {
-            let was_cut = run(&program, batch, is_old).await;
+            let was_cut = run(&program, batch).await;
             for (work, key) in CALLS.take() {
-                // Such a run keeps the keys of earlier releases, which depend on the order of a map.
-                if !(is_old && work.starts_with("Call")) {
-                    assert_eq!(
-                        keys.entry(work.clone()).or_insert(key.clone()),
-                        &key,
-                        "{work}, batch {batch} of {program:?}"
-                    );
-                }
+                assert_eq!(
+                    keys.entry(work.clone()).or_insert(key.clone()),
+                    &key,
+                    "{work}, batch {batch} of {program:?}"
+                );
                 assert_eq!(
                     works.entry(key).or_insert(work.clone()),
                     &work,
@@ -246,7 +240,7 @@ async fn check(seed: u64, is_free: bool, is_old: bool) {
                 );
             }
             // Otherwise the next run is what a restore would repeat, with other timing.
-            if is_free || is_old {
+            if is_free {
                 (keys, works) = Default::default();
             }
             if !was_cut {
@@ -258,15 +252,44 @@ async fn check(seed: u64, is_free: bool, is_old: bool) {
 
 #[tokio::test(start_paused = true)]
 async fn keys_of_random_programs_survive_replays_and_restores() {
-    check(1, false, false).await;
+    check(1, false).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn keys_of_random_programs_survive_plain_joins_and_changed_code() {
-    check(2, true, false).await;
+    check(2, true).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_of_random_programs_survive_the_step_to_layout_8() {
-    check(3, false, true).await;
+async fn keys_of_random_programs_from_layout_7_survive_an_upgrade_at_each_commit() {
+    let mut repeated = 0;
+    for (number, log) in crate::old_work::logs("random-programs").iter().enumerate() {
+        // The first two batches have the messages, and begin the run.
+        for end in 2..=log.batches.len() {
+            TIMING.set(end as u32);
+            let engine = Engine::start_on(&log.batches[..end], Registry::new().actor::<Payer>()).await;
+            sleep(120 * SECOND).await;
+            let ended = engine.get::<Payer>("a").play_run().result().await;
+            assert_eq!(code_of(ended), "user.ended", "{number}, batch {end}");
+            engine.stop().await;
+            let (mut keys, mut works) = (BTreeMap::new(), BTreeMap::new());
+            for (work, key) in log.calls_until(end).into_iter().chain(CALLS.take()) {
+                repeated += usize::from(keys.contains_key(&work));
+                // Such a run keeps the keys of earlier releases, which depend on the order of a map.
+                if !work.starts_with("Call") {
+                    assert_eq!(
+                        keys.entry(work.clone()).or_insert(key.clone()),
+                        &key,
+                        "{work} of {number}, batch {end}"
+                    );
+                }
+                assert_eq!(
+                    works.entry(key).or_insert(work.clone()),
+                    &work,
+                    "{number}, batch {end}"
+                );
+            }
+        }
+    }
+    assert!(repeated > 100, "{repeated}");
 }

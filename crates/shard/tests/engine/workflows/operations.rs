@@ -342,22 +342,14 @@ async fn running_step_keeps_its_actor_awake_is_shown_and_streams_events() {
 
 #[tokio::test(start_paused = true)]
 async fn records_of_a_run_keep_their_bytes() {
-    has_the_released_bytes(false, "").await;
-    has_the_released_bytes(true, "01").await;
-}
-
-async fn has_the_released_bytes(has_layout_8: bool, end_of_head: &str) {
     let (engine, lab, id) = lab().await;
-    engine.set_layout_8(has_layout_8);
     FAILING.set(vec!["call"]);
     lab.flaky(SECOND).await.unwrap();
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let mut rows = rows_of(&engine, id);
-    if has_layout_8 {
-        // The salt of the step is the number of the run, and is a cause.
-        let salt = [&[1], &rows[1].value[1..10], &[1]].concat();
-        rows[2].value = rows[2].value.strip_suffix(&salt[..]).unwrap().to_vec().into();
-    }
+    // The salt of the step is the number of the run, and is a cause.
+    let salt = [&[1], &rows[1].value[1..10], &[1]].concat();
+    rows[2].value = rows[2].value.strip_suffix(&salt[..]).unwrap().to_vec().into();
     // The number of the run depends on the request.
     rows[1].value = [&rows[1].value[..2], &rows[1].value[10..]].concat().into();
     let rows: Vec<String> = rows
@@ -366,11 +358,7 @@ async fn has_the_released_bytes(has_layout_8: bool, end_of_head: &str) {
         .collect();
     let released = [
         "ff7761666c616b79 81a2647365637301656e616e6f7300",
-        &[
-            "ff7768666c616b79 01fd0001fd00a8da769b01000001fdfcabda769b0100000201f600",
-            end_of_head,
-        ]
-        .concat(),
+        "ff7768666c616b79 01fd0001fd00a8da769b01000001fdfcabda769b0100000201f60001",
         "ff7772666c616b790063616c6c 01000001fd00a8da769b01000001fdfcabda769b0100000002000101f6010872697665746b69740e696e7465726e616c5f\
          6572726f7236496e7465726e616c206572726f722e20526561642074686520736572766572206c6f677320666f72206d6f72652064657461696c732e0001\
          0463616c6c",

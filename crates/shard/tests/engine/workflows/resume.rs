@@ -302,10 +302,14 @@ async fn resume_runs_a_failed_update_again() {
 #[tokio::test(start_paused = true)]
 async fn resume_needs_code_that_fits_the_records_of_any_layout() {
     for has_causes in [false, true] {
-        let (engine, payer) = start(&["second"]);
-        engine.set_layout_8(has_causes);
+        let (mut engine, payer) = start(&["second"]);
         payer.changed().await.unwrap_err();
-        engine.set_layout_8(true);
+        if !has_causes {
+            let log = &crate::old_work::logs("failed-run")[0];
+            CALLS.set(log.calls_until(usize::MAX));
+            engine = log.open(Registry::new().actor::<Payer>()).await;
+        }
+        let payer = engine.get::<Payer>("a");
         IS_NEW_CODE.set(true);
         let error = payer.changed_run().resume().await.unwrap_err();
         assert!(error.message().contains("now asks for \"new\" first"), "{error}");

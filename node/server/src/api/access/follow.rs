@@ -44,7 +44,8 @@ struct Enforced {
 
 /// The parts of a cluster state that decide about access.
 fn deciding(state: &ClusterState) -> (&Access, [Option<&[u8; 32]>; 2]) {
-    (&state.access, [state.inspector_secret(), state.scoped_secret()])
+    let inspector = state.inspector_secret.as_ref().map(|made| &made.secret);
+    (&state.access, [inspector, state.scoped_secret.as_ref()])
 }
 
 /// See the module.
@@ -102,10 +103,7 @@ impl Follower {
             loop {
                 states.mark_unchanged();
                 if let Some(state) = self.tokens.state() {
-                    if last
-                        .as_ref()
-                        .is_some_and(|last| !last.imports().eq(state.imports()))
-                    {
+                    if last.as_ref().is_some_and(|last| last.imports != state.imports) {
                         self.tokens.check_again();
                     }
                     if last.is_none_or(|last| deciding(&last) != deciding(&state)) {
@@ -125,7 +123,7 @@ impl Follower {
         let access = &state.access;
         self.tokens.check_again();
         self.transport.revoke_clients(access.revoked_clients.clone());
-        if self.enforced.is_none() && *access == Access::default() && state.scoped_secret().is_none() {
+        if self.enforced.is_none() && *access == Access::default() && state.scoped_secret.as_ref().is_none() {
             return;
         }
         let bytes = codec::encode(&deciding(state)).expect("they are part of the cluster state");

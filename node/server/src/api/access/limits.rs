@@ -5,13 +5,13 @@
 use std::num::NonZeroU64;
 
 use clinch_gateway::RouteRequest;
-use clinch_membership::{AccessCommand, ClusterState, Command, Rejected};
-use clinch_types::{ActorError, Capability};
+use clinch_membership::{AccessCommand, ClusterState, Command};
+use clinch_types::ActorError;
 use serde::Deserialize;
 
 use super::removal::check_exists;
+use crate::api::NodeBackend;
 use crate::api::model::NamespaceLimit;
-use crate::api::{NodeBackend, invalid};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -20,9 +20,7 @@ struct NewLimit {
 }
 
 fn limit_of(state: &ClusterState, namespace: &str) -> Option<u64> {
-    state
-        .namespace_limits()
-        .find_map(|(name, bytes)| (name == namespace).then_some(bytes))
+    state.namespace_limits.get(namespace).copied()
 }
 
 pub(crate) async fn show(node: &NodeBackend, request: &RouteRequest) -> Result<NamespaceLimit, ActorError> {
@@ -52,10 +50,6 @@ async fn change(
     limit_bytes: Option<u64>,
 ) -> Result<NamespaceLimit, ActorError> {
     let namespace = show(node, request).await?.namespace;
-    // A control leader of an earlier release could not say what is wrong.
-    if !node.recent_state()?.supports(Capability::NamespaceLimits) {
-        return Err(invalid(Rejected::NeedsLayout7.to_string()));
-    }
     let command = Command::Access(AccessCommand::LimitNamespace(namespace.clone(), limit_bytes));
     node.enforce(command, |state| limit_of(state, &namespace) == limit_bytes)
         .await?;

@@ -19,7 +19,7 @@ use clinch_gateway::AccessRequest;
 use clinch_membership::{AccessCommand, ClusterState, Command, NodeState};
 use clinch_raft::kinds;
 use clinch_transport::Class;
-use clinch_types::{ActorError, Capability, NodeId, code, codec, group};
+use clinch_types::{ActorError, NodeId, code, codec, group};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
@@ -38,9 +38,11 @@ impl NodeBackend {
             AccessRequest::CreateToken(token) => self.create_token(token).await,
             AccessRequest::RevokeToken(id) => self.revoke_token(id).await,
             AccessRequest::RevokeInspectors => {
-                let old = self.recent_state()?.inspector_secret().copied();
-                let is_new = |state: &ClusterState| old.is_none() || state.inspector_secret() != old.as_ref();
-                let unreached = self.enforce(Command::revoke_inspector_tokens(), is_new).await?;
+                let old = self.recent_state()?.inspector_secret;
+                let is_new = |state: &ClusterState| old.is_none() || state.inspector_secret != old;
+                let unreached = self
+                    .enforce(Command::Revoke(clinch_membership::Secret::Inspector), is_new)
+                    .await?;
                 let change = TokenRevoked {
                     revoked: "inspectors".to_owned(),
                     last_admin: None,
@@ -88,12 +90,6 @@ impl NodeBackend {
         has_it: impl Fn(&ClusterState) -> bool,
     ) -> Result<Vec<NodeId>, ActorError> {
         let state = self.recent_state()?;
-        if !state.supports(Capability::ManagedAccess) {
-            // A control leader of an earlier release could not say what is wrong.
-            state
-                .apply(command.clone())
-                .map_err(|why| invalid(why.to_string()))?;
-        }
         self.control.propose(command, CHANGE_MAX).await.map_err(refused)?;
         let mut states = self.control.watch();
         let known = states.wait_for(|state| state.as_deref().is_some_and(&has_it));

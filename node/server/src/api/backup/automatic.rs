@@ -9,7 +9,7 @@ use bytes::Bytes;
 use clinch_backup::target::{self, Target};
 use clinch_backup::{BackupOptions, Error, Event, Gateway, Thin, USUAL_RATES};
 use clinch_membership::{AccessCommand, BackupSetting, ClusterState, Command};
-use clinch_types::{Capability, code, text};
+use clinch_types::{code, text};
 use futures_util::future::BoxFuture;
 use tokio::sync::Notify;
 
@@ -66,7 +66,7 @@ impl AutomaticBackups {
                 keep_s: KEEP_S,
             })
         };
-        state.backup_setting().unwrap_or_else(of_file)
+        state.backup_setting.clone().unwrap_or_else(of_file)
     }
 
     /// Opens a target with the keys of this node.
@@ -122,7 +122,7 @@ impl AutomaticBackups {
     /// Deletes the old cuts that this node has stored on its own disk while it was the leader.
     async fn prune(&self, node: &NodeBackend) -> Result<(), Error> {
         if let Some(state) = node.control.state()
-            && let Some((setting, latest)) = self.setting(&state).zip(state.last_backup())
+            && let Some((setting, latest)) = self.setting(&state).zip(state.last_backup)
             && super::shared_disk::is_shared(&setting.target, &self.data_dir).await
         {
             let target = self.open(&setting.target).map_err(Error::Target)?;
@@ -175,9 +175,11 @@ fn options<'a>(node: &'a NodeBackend, setting: &BackupSetting) -> BackupOptions<
 
 /// Tells the cluster of a failure, or of its end. The next attempt or cut repeats this if it gets lost.
 async fn record(node: &NodeBackend, setting: &BackupSetting, failure: Option<String>) {
-    if node.control.state().is_some_and(|state| {
-        state.supports(Capability::AutomaticBackups) && state.backup_failure() != failure.as_deref()
-    }) {
+    if node
+        .control
+        .state()
+        .is_some_and(|state| state.backup_failure != failure)
+    {
         let command = AccessCommand::NoteBackupFailure(setting.target.clone(), failure);
         drop(node.control.propose(Command::Access(command), CHANGE_MAX).await);
     }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use bincode::Encode;
 use bytes::Bytes;
 use clinch_backup::protocol::{self, Fed, Plan, Problem, Read, Request};
-use clinch_membership::{ClusterState, Command};
+use clinch_membership::{ClusterState, Command, Fact};
 use clinch_types::{ActorError, ClusterId, NodeId, RegionId, ShardId, WallMs, code, group};
 
 pub(super) use self::restore::{restore_seen, resume};
@@ -200,7 +200,7 @@ async fn read(node: &NodeBackend, read: Read) -> Answer<(Option<Fed>, Bytes)> {
 async fn note_stored(node: &NodeBackend, cluster: ClusterId, at: WallMs) -> Answer<()> {
     state_of(node, cluster)?;
     node.control
-        .propose(Command::note_backup(at), CHANGE_MAX)
+        .propose(Command::Record(Fact::Backup(at)), CHANGE_MAX)
         .await
         .map_err(later)
 }

@@ -3,8 +3,8 @@
 use std::num::NonZeroU32;
 
 use clinch_gateway::RouteRequest;
-use clinch_membership::{AccessCommand, BackupSetting, ClusterState, Command, Rejected};
-use clinch_types::{ActorError, Capability, text};
+use clinch_membership::{AccessCommand, BackupSetting, ClusterState, Command};
+use clinch_types::{ActorError, text};
 use serde::Deserialize;
 
 use super::automatic::KEEP_S;
@@ -31,8 +31,8 @@ pub(crate) fn seen(node: &NodeBackend, state: &ClusterState) -> Option<Automatic
         every_s,
         keep_s,
         node: node.control.leader(),
-        last_cut: state.last_backup(),
-        failure: state.backup_failure().map(str::to_owned),
+        last_cut: state.last_backup,
+        failure: state.backup_failure.as_deref().map(str::to_owned),
     })
 }
 
@@ -67,12 +67,10 @@ pub(crate) async fn remove(node: &NodeBackend, _: &RouteRequest) -> Answer {
 }
 
 async fn change(node: &NodeBackend, setting: Option<BackupSetting>) -> Answer {
-    // A control leader of an earlier release could not say what is wrong.
-    if !node.recent_state()?.supports(Capability::AutomaticBackups) {
-        return Err(invalid(Rejected::NeedsLayout7.to_string()));
-    }
     let command = Command::Access(AccessCommand::SetBackup(setting.clone()));
-    node.enforce(command, |state| state.backup_setting().as_ref() == Some(&setting))
-        .await?;
+    node.enforce(command, |state| {
+        state.backup_setting.clone().as_ref() == Some(&setting)
+    })
+    .await?;
     Ok(seen(node, &*node.recent_state()?))
 }

@@ -47,7 +47,7 @@ impl NodeBackend {
                     region: state.name_of(to),
                     complete
                 },
-                repeated: Some(is_repeated)
+                repeated: is_repeated
             })
         };
         if state.copies.lost.get(&namespace) == Some(&from) {

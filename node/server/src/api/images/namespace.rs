@@ -5,7 +5,7 @@
 use clinch_gateway::ListQuery;
 use clinch_membership::{AccessCommand, BeginImport, ClusterState, Command, Import, Rejected};
 use clinch_shard::images::{Fill, Reply, is_state, unused_version};
-use clinch_types::{ActorId, CallError, CallOp, Capability, RegionId, Slot, Version, codec, hosted};
+use clinch_types::{ActorId, CallError, CallOp, RegionId, Slot, Version, codec, hosted};
 
 use super::STEP_MAX;
 use crate::api::{NodeBackend, invalid};
@@ -22,7 +22,7 @@ fn has_ended(namespace: &str) -> CallError {
 
 pub(super) async fn close(node: &NodeBackend, closing: &Closing) -> Result<Reply, CallError> {
     let (state, name) = (node.recent_state()?, &closing.namespace);
-    match state.import_of(name) {
+    match state.imports.get(name).copied() {
         Some(import) if import.image == closing.image => {
             node.spread().await;
             return Ok(Reply::Version(import.version));
@@ -32,9 +32,6 @@ pub(super) async fn close(node: &NodeBackend, closing: &Closing) -> Result<Reply
                 name,
                 "the import of another image has begun. Finish that, or add --replace",
             ));
-        }
-        None if !state.supports(Capability::Imports) => {
-            return Err(invalid(Rejected::NeedsLayout7.to_string()).into());
         }
         None => {}
     }
@@ -56,13 +53,7 @@ pub(super) async fn replace(
     after: Option<Version>,
 ) -> Result<Reply, CallError> {
     let (state, name) = (node.recent_state()?, &closing.namespace);
-    if !state.supports(Capability::NamespaceRestores) {
-        return Err(refusal(
-            name,
-            "replacing its actors needs layout 8. Run `clinch set layout 8`",
-        ));
-    }
-    match (state.import_of(name), after) {
+    match (state.imports.get(name).copied(), after) {
         (import, _) if import.map(|import| import.version) == after => begin(node, &state, closing).await,
         (Some(import), _) if import.image == closing.image => {
             node.spread().await;
@@ -75,7 +66,7 @@ pub(super) async fn replace(
 
 pub(super) fn shards(node: &NodeBackend, namespace: &str) -> Result<Reply, CallError> {
     let state = node.recent_state()?;
-    if state.split().is_some() {
+    if state.split.is_some() {
         return Ok(Reply::Wait);
     }
     let (routes, homes, home) = (
@@ -112,7 +103,9 @@ async fn begin(node: &NodeBackend, state: &ClusterState, closing: &Closing) -> R
         )
     })?;
     let before = state
-        .import_of(name)
+        .imports
+        .get(name)
+        .copied()
         .map(|import| import.version)
         .unwrap_or_default();
     let highest = closing
@@ -179,7 +172,9 @@ fn home_of(state: &ClusterState, namespace: &str) -> Option<RegionId> {
 
 fn check_import(state: &ClusterState, name: &str, version: Version) -> Result<(), CallError> {
     let is_under_way = state
-        .import_of(name)
+        .imports
+        .get(name)
+        .copied()
         .is_some_and(|import| import.version == version);
     is_under_way.then_some(()).ok_or_else(|| has_ended(name))
 }
@@ -250,7 +245,7 @@ pub(super) async fn open(
     name: &str,
     version: Option<Version>,
 ) -> Result<Reply, CallError> {
-    let version_in = |state: &ClusterState| state.import_of(name).map(|import| import.version);
+    let version_in = |state: &ClusterState| state.imports.get(name).copied().map(|import| import.version);
     let version = version.or(version_in(&*node.recent_state()?));
     let version = version.ok_or_else(|| invalid(format!("namespace {name:?} is not being imported")))?;
     let end = Command::Access(AccessCommand::EndImport(name.to_owned(), version));

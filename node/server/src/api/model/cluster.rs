@@ -24,6 +24,8 @@ pub struct ClusterStatus {
     /// The configured number of replicas of each shard.
     pub replicas: Option<usize>,
     pub layout: Option<u8>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_layout: Option<NextLayout>,
     pub nodes: Vec<NodeStatus>,
     pub shards: Vec<ShardStatus>,
     pub regions: Vec<RegionStatus>,
@@ -78,6 +80,19 @@ impl ClusterStatus {
             .iter()
             .filter(move |shard| !silent.iter().any(|region| region.shards.contains(&shard.id)))
     }
+}
+
+/// The layout that a cluster without the newest one gets next.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct NextLayout {
+    pub layout: u8,
+    /// When it is due. `None` if that depends only on nodes, or while one runs an earlier release.
+    pub at: Option<WallMs>,
+    /// The members that are down, or run an earlier release.
+    pub waits_for: Vec<NodeId>,
+    /// What does not work until then.
+    pub off: Vec<String>,
 }
 
 /// One node, also one that was removed.

@@ -53,8 +53,8 @@ pub struct PromotionReport {
     pub namespace: String,
     #[serde(flatten)]
     pub place: CopyPlace,
-    /// Whether the copy had taken over before. `None` from a release that makes no checks.
-    pub repeated: Option<bool>,
+    /// Whether the copy had taken over before.
+    pub repeated: bool,
 }
 
 /// What is lost with a region, as `clinch_membership::Losses` describes it.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_gateway::RouteRequest;
-use clinch_membership::{ClusterState, Command, Desired};
+use clinch_membership::{ClusterState, Command, Desired, Fact};
 use clinch_raft::{Remains, kinds};
 use clinch_storage::GroupId;
 use clinch_transport::{Class, Handler as _, Inbound, PeerId};
@@ -125,7 +125,10 @@ pub(crate) async fn recover(node: &NodeBackend, request: &RouteRequest) -> Resul
 /// Keeps these nodes out for good. The fence alone lets a node in after its next start.
 async fn bar(node: &NodeBackend, nodes: &BTreeSet<NodeId>) -> Result<(), ActorError> {
     for id in nodes {
-        let barred = node.control.propose(Command::bar(*id), CHANGE_MAX).await;
+        let barred = node
+            .control
+            .propose(Command::Record(Fact::Barred(*id)), CHANGE_MAX)
+            .await;
         barred.map_err(|error| {
             unavailable(format!(
                 "node {id} is not barred from the cluster ({error}): run the command again"
@@ -296,7 +299,7 @@ fn check_splits(state: &ClusterState, reports: &BTreeMap<NodeId, Report>) -> Res
     for (node, report) in reports {
         let mut ahead = state
             .split_ahead(|shard, slot| report.given.get(&shard).is_some_and(|slots| slots.contains(slot)));
-        ahead.retain(|shard| state.split().is_none_or(|split| split.from != *shard));
+        ahead.retain(|shard| state.split.is_none_or(|split| split.from != *shard));
         if let Some(shard) = ahead.first() {
             return Err(invalid(format!(
                 "node {node} has split shard {shard}, and no running node has that in its cluster state: start one that has, or stop all \

@@ -116,7 +116,8 @@ impl Claims {
         let has_expired = claims.exp <= now.0 / 1000 && !planted!("scoped-never-expires");
         let has_namespace = state.serves_namespace(&claims.namespace)
             && creation_of(&claims.namespace, state) == claims.created;
-        let problem = if !state.scoped_secret().is_some_and(is_signed) && !planted!("scoped-unsigned") {
+        let problem = if !state.scoped_secret.as_ref().is_some_and(is_signed) && !planted!("scoped-unsigned")
+        {
             "the scoped token was revoked, or is not of this cluster"
         } else if has_expired {
             return Err(ActorError::new(

@@ -11,12 +11,12 @@ use std::sync::{Arc, Weak};
 
 use clinch_gateway::scoped::{IssuedToken, ScopedToken, ScopedTokens, TokenRequest};
 use clinch_gateway::{BoxFuture, RouteRequest, Scope};
-use clinch_membership::{AccessCommand, ClusterState, Command, Rejected};
-use clinch_types::{ActorError, Capability, code, group};
+use clinch_membership::{AccessCommand, ClusterState, Command};
+use clinch_types::{ActorError, code, group};
 
 use self::claims::{Claims, Issuer};
+use super::NodeBackend;
 use super::model::{Enforced, TokenRevoked};
-use super::{NodeBackend, invalid};
 
 /// Issues scoped tokens in the handlers of a program. [`Node::token_issuer`](crate::Node::token_issuer) makes it. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -26,7 +26,7 @@ impl TokenIssuer {
     /// Issues a token that every gateway of the cluster accepts.
     ///
     /// # Errors
-    /// When the request is past a limit, its namespace does not exist, the cluster lacks layout 7, or the node has stopped.
+    /// When the request is past a limit, its namespace does not exist, or the node has stopped.
     pub async fn issue(&self, request: TokenRequest) -> Result<IssuedToken, ActorError> {
         let node = self
             .0
@@ -76,19 +76,12 @@ fn unavailable(why: &str) -> ActorError {
     )
 }
 
-/// A control leader of an earlier release could not say what is wrong.
-fn state_with_scoped_tokens(node: &NodeBackend) -> Result<Arc<ClusterState>, ActorError> {
-    Some(node.recent_state()?)
-        .filter(|state| state.supports(Capability::ScopedTokens))
-        .ok_or_else(|| invalid(Rejected::NeedsLayout7.to_string()))
-}
-
 /// A cluster state with this namespace, and its secret. The first request makes the secret.
 async fn secret_for(
     node: &NodeBackend,
     namespace: &str,
 ) -> Result<(Arc<ClusterState>, [u8; 32]), ActorError> {
-    let mut state = state_with_scoped_tokens(node)?;
+    let mut state = node.recent_state()?;
     if !state.serves_namespace(namespace) {
         let shown: String = namespace.chars().take(64).collect();
         return Err(ActorError::new(
@@ -97,16 +90,17 @@ async fn secret_for(
             format!("The namespace {shown:?} does not exist."),
         ));
     }
-    if state.scoped_secret().is_none() {
+    if state.scoped_secret.as_ref().is_none() {
         let command = Command::Access(AccessCommand::MakeScopedSecret(node.rng.seed()));
         let made = node
-            .enforce(command, |state| state.scoped_secret().is_some())
+            .enforce(command, |state| state.scoped_secret.as_ref().is_some())
             .await;
         made.map_err(|error| unavailable(&error.message))?;
         state = node.recent_state()?;
     }
     let secret = *state
-        .scoped_secret()
+        .scoped_secret
+        .as_ref()
         .ok_or_else(|| unavailable("this node has not received the new secret"))?;
     Ok((state, secret))
 }
@@ -115,8 +109,8 @@ pub(super) async fn revoke_all(
     node: &NodeBackend,
     _: &RouteRequest,
 ) -> Result<Enforced<TokenRevoked>, ActorError> {
-    let old = state_with_scoped_tokens(node)?.scoped_secret().copied();
-    let is_new = |state: &ClusterState| old.is_none() || state.scoped_secret() != old.as_ref();
+    let old = node.recent_state()?.scoped_secret.as_ref().copied();
+    let is_new = |state: &ClusterState| old.is_none() || state.scoped_secret.as_ref() != old.as_ref();
     let unreached = node
         .enforce(Command::Access(AccessCommand::RevokeScoped), is_new)
         .await?;

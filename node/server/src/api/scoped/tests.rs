@@ -11,7 +11,10 @@ const NOW: WallMs = WallMs(5_500);
 
 fn cluster(id: u128) -> ClusterState {
     let state = ClusterState::new(ClusterId(id), "c", RegionId(0), Default::default(), WallMs(1));
-    state.unwrap().apply(Command::set_layout(7, WallMs(1))).unwrap()
+    state
+        .unwrap()
+        .apply(Command::Record(clinch_membership::Fact::Layout(9, WallMs(1))))
+        .unwrap()
 }
 
 fn with_secret(state: &ClusterState, byte: u8) -> ClusterState {
@@ -25,7 +28,7 @@ fn token_of(state: &ClusterState) -> String {
     let token =
         ScopedToken::requested(TokenRequest::for_actor(ActorId::default()).subject("ada"), NOW).unwrap();
     Claims::new(token, Issuer::Node, state)
-        .sign(state.scoped_secret().unwrap())
+        .sign(state.scoped_secret.as_ref().unwrap())
         .unwrap()
 }
 

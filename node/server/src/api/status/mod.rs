@@ -5,6 +5,7 @@
 mod actor_notes;
 mod advertised;
 pub(super) mod cannot_wake;
+mod layout;
 #[doc(hidden)]
 pub mod notes;
 mod releases;
@@ -233,7 +234,7 @@ impl NodeBackend {
             text += &scrape::gauge(scrape::SHARDS, shards.count());
             text += &scrape::gauge(scrape::SHARDS_WITHOUT_OWNER, self.ownerless(&state).len());
             text += &scrape::gauge(scrape::QUIET, state.resumed().is_none().into());
-            let seconds = state.last_backup().map_or(0, |at| at.0 / 1000);
+            let seconds = state.last_backup.map_or(0, |at| at.0 / 1000);
             text += &scrape::gauge(scrape::LAST_BACKUP, seconds as usize);
             text += &scrape::gauge(
                 scrape::AUTOMATIC_BACKUPS,
@@ -314,11 +315,14 @@ impl NodeBackend {
             return Ok(());
         }
         let mut states = self.control.watch();
-        let is_decided = |state: &Arc<ClusterState>| state.is_placed() || state.restore.is_some();
+        let is_decided = |state: &Arc<ClusterState>| {
+            state.layouts.is_served() && (state.is_placed() || state.restore.is_some())
+        };
         let placed = states.wait_for(|state| state.as_ref().is_some_and(is_decided));
         // Boxed, or the future of every call would have room for it.
         drop(Box::pin(tokio::time::timeout(timeout.min(FORMING_MAX), placed)).await);
         let reason = match self.control.state() {
+            Some(state) if let Some(reason) = layout::unserved(self, &state) => reason,
             Some(state) if let Some(progress) = state.restore_progress() => progress,
             Some(state) if state.is_placed() => {
                 self.is_formed.store(true, Ordering::Relaxed);
@@ -365,8 +369,8 @@ impl NodeBackend {
     /// The reason why this node cannot serve every shard, as the error.
     pub(crate) fn check_ready(&self) -> Result<(), String> {
         let state = self.check_running()?;
-        if let Some(progress) = state.restore_progress() {
-            return Err(progress);
+        if let Some(reason) = layout::unserved(self, &state).or_else(|| state.restore_progress()) {
+            return Err(reason);
         }
         if !state.is_placed() {
             return Err(not_placed(&state));

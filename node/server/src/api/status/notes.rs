@@ -10,6 +10,7 @@ use clinch_types::{NodeId, ShardId};
 use serde_json::Value;
 
 pub use super::actor_notes::of_actors;
+pub use super::layout::of_layout;
 use crate::api::access::certificates::WARNING_DAYS;
 use crate::api::model::{ClusterStatus, NodeStatus, RegionStatus, SeenStage, SeenState, ShardStatus};
 use crate::control::{REACH_ADVICE, majority_advice, nodes_that};
@@ -52,7 +53,7 @@ impl Note {
         }
     }
 
-    fn critical(self) -> Self {
+    pub(super) fn critical(self) -> Self {
         Self {
             level: Level::Critical,
             ..self
@@ -77,6 +78,7 @@ pub fn all(cluster: &ClusterStatus) -> Vec<String> {
 /// All notes.
 pub(crate) fn listed(cluster: &ClusterStatus) -> Vec<Note> {
     let mut notes = Vec::from_iter(no_majority(cluster));
+    notes.extend(of_layout(cluster));
     notes.extend(of_restore(cluster));
     notes.extend(of_regions(cluster));
     if cluster.regions.len() < 2 {

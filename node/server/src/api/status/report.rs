@@ -28,7 +28,8 @@ impl NodeBackend {
             name: state.name.clone(),
             version: state.version,
             replicas: Some(state.settings.replicas.into()),
-            layout: Some(state.layout()),
+            layout: Some(state.layouts.current()),
+            next_layout: super::layout::next(self, state),
             nodes: state
                 .real_nodes()
                 .map(|node| self.node_seen(state, node, &shards, &lacking))
@@ -36,17 +37,17 @@ impl NodeBackend {
             shards,
             regions: self.regions_seen(state),
             control: self.votes_seen(state),
-            split: state.split().map(|split| SplitStatus {
+            split: state.split.map(|split| SplitStatus {
                 from: split.from,
                 to: split.to,
             }),
-            backup: state.last_backup().map(|at| BackupStatus { at }),
+            backup: state.last_backup.map(|at| BackupStatus { at }),
             automatic_backup: backup::setting::seen(self, state),
             restore: backup::restore_seen(state),
             certificates: self.certificates_seen(),
             revoked_clients: state.access.revoked_clients.iter().cloned().collect(),
             removing: state.removing().map(|(name, _)| name.clone()).collect(),
-            importing: state.imports().map(|(name, _)| name.to_owned()).collect(),
+            importing: state.imports.keys().cloned().collect(),
             cannot_wake,
             degraded: self.degraded(state),
             paused,

@@ -66,6 +66,7 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
     ("storage.verify", Kind::Flag),
     ("storage.engine", Kind::Word),
     ("cluster.replace-after-s", Kind::Number),
+    ("cluster.raise-layout-after-s", Kind::Number),
     ("cluster.split-above-mib", Kind::Number),
     ("cluster.regions", Kind::List),
     ("cluster.await-restore", Kind::Flag),

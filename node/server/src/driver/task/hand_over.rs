@@ -98,7 +98,7 @@ impl ShardTask {
         if !membership.voter_ids().any(|voter| voter == to.0) {
             return;
         }
-        if (self.is_empty || !self.context.shard.reader.is_verified())
+        if (self.must_wait || !self.context.shard.reader.is_verified())
             && let Role::Recovering { epoch, .. } = self.role
         {
             // The shard may become able to serve before the transfer has ended.

@@ -107,8 +107,8 @@ pub(crate) struct ShardTask {
     /// What the epochs of the shard are ahead of the terms of its group.
     ahead: u64,
     pauses: Pauses,
-    /// Whether the shard still gets its records, from a split or a restore. Nothing is served before it has them.
-    is_empty: bool,
+    /// Whether nothing may be served yet: see [`ShardMsg::MayServe`].
+    must_wait: bool,
     /// When the next hand-over may be tried.
     again: Again,
     /// The term in which a hand-over began. The next leader does not wait for the end of this lease, and `as_leader()`
@@ -153,14 +153,14 @@ pub(crate) struct ShardEnds {
 }
 
 impl ShardTask {
-    /// Creates the task and its handle. The task records the owner of the shard in `owners`. With `is_empty`, the shard still
-    /// gets its records, and serves nothing before [`ShardMsg::Filled`].
+    /// Creates the task and its handle. The task records the owner of the shard in `owners`. With `must_wait`, the shard
+    /// serves nothing before [`ShardMsg::MayServe`].
     pub(crate) fn new(
         context: ShardContext,
         ends: ShardEnds,
         raft: Raft,
         owners: Owners,
-        is_empty: bool,
+        must_wait: bool,
     ) -> (Self, ShardHandle) {
         let (tx, rx) = mpsc::channel(context.config.proposer.queue_max);
         let weak = tx.downgrade();
@@ -190,7 +190,7 @@ impl ShardTask {
             given: SlotSet::default(),
             ahead: 0,
             pauses: Pauses::default(),
-            is_empty,
+            must_wait,
             again: Again::default(),
             lease_void: None,
             doubtful: Vec::new(),
@@ -405,7 +405,7 @@ impl ShardTask {
         };
         let applied = self.raft.data_metrics().borrow_watched().last_applied;
         if self.settling.is_some()
-            || self.is_empty
+            || self.must_wait
             || (applied.map(|id| id.leader_id) != Some(*leader) && !planted!("no-recovery-wait"))
             || !self.context.shard.reader.ready()
         {
@@ -597,8 +597,8 @@ impl ShardTask {
                 }
             }
             ShardMsg::Continue { id, held } => self.pauses.finish(id, held),
-            ShardMsg::Filled => {
-                self.is_empty = false;
+            ShardMsg::MayServe => {
+                self.must_wait = false;
                 self.recovered();
             }
             ShardMsg::StoreCopy { part, done } => self.store_copy(*part, done),

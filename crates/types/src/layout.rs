@@ -1,0 +1,12 @@
+//! The data layouts of this release. A layout is a permission to write formats: data of an earlier one are valid in each later one.
+//!
+//! Not here: the layout of a cluster (`clinch-membership`), the mark in a data directory (`clinch-storage`).
+
+/// The oldest layout at which a node serves. Older data are raised to it at the start.
+pub const LAYOUT_OLDEST: u8 = 9;
+
+/// The layout of new clusters, to which all others rise.
+pub const LAYOUT_NEWEST: u8 = 10;
+
+/// The features that are off until a cluster has [`LAYOUT_NEWEST`], in words for operators.
+pub const OFF_BEFORE_NEWEST: &[&str] = &[];
