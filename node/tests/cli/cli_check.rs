@@ -7,7 +7,7 @@ use clinch::{Node, NodeConfig};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::cli_support::{PATIENCE, clinch, failure_of, run, stdout_of, text};
+use crate::cli_support::{PATIENCE, failure_of, run, stdout_of, text};
 
 /// A counter with any state.
 #[derive(Default, Serialize, Deserialize)]

@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::crypto::ring;
 
 use crate::cli_support::misbehaving::Misbehaving;
 use crate::cli_support::{PATIENCE, Running, clinch, free_base, run_command, text, wait_until};
@@ -73,7 +74,9 @@ async fn collector() -> (u16, mpsc::UnboundedReceiver<ExportTraceServiceRequest>
 async fn with_tls(dir: &Path, port: u16) -> String {
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     std::fs::write(dir.join("ca.pem"), made.cert.pem()).unwrap();
-    let config = ServerConfig::builder()
+    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .unwrap()
         .with_no_client_auth()
         .with_single_cert(vec![made.cert.der().clone()], made.signing_key.into());
     let acceptor = TlsAcceptor::from(Arc::new(config.unwrap()));

@@ -41,7 +41,15 @@ impl Control {
                     let is_due = rise_time(&state, after_s).is_some_and(|at| at <= clock.wall());
                     (LAYOUT_NEWEST, LOOK, is_due && self.group().raft.is_leader())
                 }
-                _ => (LAYOUT_OLDEST, SOON, true),
+                _ => {
+                    // Until this node has reported its start, its record is that of the earlier release.
+                    let own = state.nodes.get(&self.inner.node);
+                    (
+                        LAYOUT_OLDEST,
+                        SOON,
+                        own.is_some_and(|own| own.reads.layout >= LAYOUT_OLDEST),
+                    )
+                }
             };
             if is_due {
                 match self.set_layout(layout, clock.wall()).await {
