@@ -72,7 +72,9 @@ fn switch_ends_with_a_cancellation_a_promotion_or_a_backup() {
             "a late step"
         );
     }
-    let saved = state.for_backup(&Default::default()).encode().unwrap();
+    let mut saved = state.for_backup(&Default::default());
+    saved.layouts.0.insert(9, WallMs(2));
+    let saved = saved.encode().unwrap();
     assert_eq!(saved[0], 9, "no earlier release reads this format");
     assert_eq!(Switches(&ClusterState::decode(&saved).unwrap()).under_way(), None);
 }

@@ -27,7 +27,7 @@ fn older_data_wait_for_a_dead_node_until_it_is_removed_and_then_rise_by_themselv
     let args = |line: &'static str| Vec::from_iter(line.split(' ').chain(["--gateway", &gateway]));
     nodes.wait_for(1, "/ready", 503, "node 3 is down or runs an earlier release");
     std::thread::scope(|scope| {
-        let change = scope.spawn(|| failure_of(&args("tokens create --kind admin"), 1));
+        let change = scope.spawn(|| failure_of(&args("tokens create --kind admin"), 3));
         let (status, refusal) = nodes.increment(2, "c0");
         assert!(
             status == 503 && refusal.contains("clinch nodes remove 3 --dead"),

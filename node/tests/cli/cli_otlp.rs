@@ -71,6 +71,7 @@ async fn collector() -> (u16, mpsc::UnboundedReceiver<ExportTraceServiceRequest>
 }
 
 /// Puts TLS in front of a port, with a certificate that it writes to `ca.pem` in `dir`. Returns the URL.
+#[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
 async fn with_tls(dir: &Path, port: u16) -> String {
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     std::fs::write(dir.join("ca.pem"), made.cert.pem()).unwrap();

@@ -364,7 +364,7 @@ async fn a_batch_cut_short_is_no_damage_once_the_next_segment_has_begun() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_log_whose_files_are_all_emptied_or_deleted_is_damaged_unless_it_is_a_copy() {
+async fn a_log_whose_files_are_all_emptied_or_deleted_counts_as_lost_unless_it_is_a_copy() {
     let (disk, _) = written().await;
     let storage = on(&disk).unwrap();
     storage.note_replicated(true).unwrap();
@@ -377,8 +377,8 @@ async fn a_log_whose_files_are_all_emptied_or_deleted_is_damaged_unless_it_is_a_
                 harmed.mount().remove(name).unwrap();
             }
         }
-        assert!(matches!(on(&harmed), Err(OpenError::Damaged { .. })));
         assert!(on(&harmed.fork(7)).unwrap().is_copy().unwrap());
+        assert!(on(&harmed).unwrap().has_lost_log());
     }
 }
 

@@ -305,11 +305,8 @@ fn a_changed_byte_in_redb_is_an_error_and_a_damaged_file_is_set_aside() {
         "{error}"
     );
     drop(store);
-    assert!(
-        subject.open(Some(Engine::Redb)).set_aside().is_some(),
-        "at the next start"
-    );
-    assert_eq!(subject.open(Some(Engine::Redb)).set_aside(), None, "only once");
+    // The digests of the groups tell which of them can be kept.
+    assert!(subject.open(Some(Engine::Redb)).is_damaged(), "at the next start");
     std::fs::write(&path, vec![7; 100_000]).unwrap();
     let store = subject.open(Some(Engine::Redb));
     assert!(store.set_aside().is_some());

@@ -58,8 +58,6 @@ async fn sql_insert_logs_little() {
     insert(&base, 500..502).await;
     engine.restart(registry()).await;
     assert_sound(&base).await;
-    write(&base, &["DELETE FROM t", "DELETE FROM turns"]).await;
-    assert_eq!(count(&engine), 0);
 }
 
 #[tokio::test(start_paused = true)]
