@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use clinch_types::{LAYOUT_OLDEST, WallMs};
+use clinch_types::{LAYOUT_NEWEST, LAYOUT_OLDEST, WallMs};
 
 use crate::{ClusterState, NodeRecord, Rejected};
 
@@ -25,6 +25,11 @@ impl Layouts {
     /// Whether the cluster may serve.
     pub fn is_served(&self) -> bool {
         self.current() >= LAYOUT_OLDEST
+    }
+
+    /// Whether nodes may write what the last release would misread.
+    pub fn is_newest(&self) -> bool {
+        self.current() >= LAYOUT_NEWEST
     }
 
     /// The time before which every key of a TypeScript actor was read as escaped.

@@ -62,6 +62,8 @@ pub struct Context {
     pub regions: KnownRegions,
     /// Returns the removed namespaces, if this node has a newer cluster state than the given version.
     pub removed_namespaces: Box<dyn Fn(u64) -> Option<RemovedNamespaces> + Send + Sync>,
+    /// Returns whether the cluster has the newest data layout. A new owner may learn it later than the one before.
+    pub has_newest_layout: Box<dyn Fn() -> bool + Send + Sync>,
     /// Returns since when the cluster runs what is due: 0 unless it was restored. `None` while it is quiet after a restore.
     pub resumed: Box<dyn Fn() -> Option<WallMs> + Send + Sync>,
     /// Decides whether the shard may store more.

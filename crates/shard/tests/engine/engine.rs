@@ -63,6 +63,7 @@ struct Inner {
     /// What the shard knows of the regions.
     homes: Mutex<Arc<Homes>>,
     is_full: AtomicBool,
+    has_newest_layout: AtomicBool,
     pressure: Mutex<Pressure>,
     /// As [`Context::resumed`].
     resumed: Mutex<Option<WallMs>>,
@@ -198,6 +199,7 @@ impl Engine {
             region,
             homes: Mutex::default(),
             is_full: AtomicBool::new(false),
+            has_newest_layout: AtomicBool::new(true),
             pressure: Mutex::new(Pressure::Low),
             resumed: Mutex::new(Some(WallMs(0))),
             removed: Mutex::default(),
@@ -267,6 +269,10 @@ impl Engine {
             removed_namespaces: Box::new(move |known| {
                 Some(removed.0.removed.lock().clone()).filter(|now| now.version > known)
             }),
+            has_newest_layout: {
+                let engine = self.clone();
+                Box::new(move || engine.0.has_newest_layout.load(Ordering::Relaxed))
+            },
             resumed: {
                 let engine = self.clone();
                 Box::new(move || *engine.0.resumed.lock())
@@ -328,6 +334,11 @@ impl Engine {
     pub fn send_moves_to(&self, peer: &Engine) {
         *self.0.peer.lock() = Some(peer.clone());
         self.change_homes(|homes| drop(homes.slots.insert(peer.0.region, Vec::new())));
+    }
+
+    /// Says whether the cluster has the newest layout. It has, unless this is called.
+    pub fn set_newest_layout(&self, has: bool) {
+        self.0.has_newest_layout.store(has, Ordering::Relaxed);
     }
 
     /// Makes the cluster quiet, as after a restore, or resumes it. The next ownership knows it.

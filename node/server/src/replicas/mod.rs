@@ -219,7 +219,7 @@ impl LocalReplicas {
         let (router, transport) = (self.router.clone(), self.parts.transport.clone());
         let regions = self.router.clone();
 
-        let (node, restore) = (self.config.node, self.control.watch());
+        let (node, restore, states) = (self.config.node, self.control.watch(), self.control.watch());
         let shard = Context {
             id,
             cluster: if planted!("restore-old-grants") {
@@ -245,6 +245,12 @@ impl LocalReplicas {
             troubles: self.dispatcher.calls.troubles.clone(),
             regions: Box::new(move || regions.maps().1),
             removed_namespaces: removed_namespaces(&self.control),
+            has_newest_layout: Box::new(move || {
+                states
+                    .borrow()
+                    .as_ref()
+                    .is_some_and(|state| state.layouts.is_newest())
+            }),
             resumed: Box::new(move || restore.borrow().as_deref().and_then(ClusterState::resumed)),
             replicas: Box::new(move || replicas_of(id, node, &router, &transport)),
             room: ShardRoom::new(id, &self.dispatcher.health, self.control.watch()),
