@@ -146,6 +146,10 @@ pub trait Host: Send + Sync + 'static {
     fn restored_at(&self, _actor: ActorId) -> Result<Option<WallMs>, Error> {
         Ok(None)
     }
+    /// Whether the cluster has the newest data layout.
+    fn has_newest_layout(&self) -> bool {
+        true
+    }
     /// The pages of SQL databases, if the node stores any.
     fn pages(&self) -> Option<&dyn PageStore> {
         None

@@ -145,7 +145,7 @@ where
     match rounds.await {
         Ok(()) => repeat.result().await,
         Err(error) => {
-            run.state().failed_loops.insert(repeat.path.clone());
+            run.state().note_failed_loop(&repeat.path);
             repeat.end();
             Err(error)
         }

@@ -124,10 +124,15 @@ pub(super) fn start(turn: &Arc<Turn>, name: &str, arguments: Vec<u8>) -> Result<
     }
     let cause = turn.cause_of(&[b"run", name.as_bytes()], &arguments);
     let run = number_of_run(turn, cause as u64, before.as_ref());
-    let generation = before
-        .as_ref()
-        .filter(|before| before.run == run)
-        .map_or(0, |before| before.generation.wrapping_add(1));
+    let repeated = before.as_ref().filter(|before| before.run == run);
+    let generation = repeated.map_or(0, |before| before.generation.wrapping_add(1));
+    // Such a schedule may have fired at layout 7, before a restore.
+    let is_cause = !turn.fires_without_cause();
+    let hashes_inputs = is_cause
+        && repeated.map_or_else(
+            || turn.host.has_newest_layout(),
+            |before| before.hashes_inputs.0.is_some(),
+        );
     let mut effects = vec![Effect::Kv(records::arguments_key(name), Some(arguments.into()))];
     let replaced = match before {
         Some(_) => Some(name.to_owned()),
@@ -151,8 +156,8 @@ pub(super) fn start(turn: &Arc<Turn>, name: &str, arguments: Vec<u8>) -> Result<
         ended: None,
         phase: Phase::Running,
         parked: None,
-        // Such a schedule may have fired at layout 7, before a restore.
-        is_cause: Trailing((!turn.fires_without_cause()).then_some(())),
+        is_cause: Trailing(is_cause.then_some(())),
+        hashes_inputs: Trailing(hashes_inputs.then_some(())),
     };
     store(turn, name, head)?;
     turn.spawn(nudge(&turn.life, workflow));

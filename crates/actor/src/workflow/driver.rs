@@ -153,11 +153,12 @@ impl Driver {
         if !Head::read(&self.turn, name)?.is_some_and(|now| now.is_same(&head)) {
             return Err(Halt::Changed);
         }
-        let run = Run::new(&self.workflow, &head, history);
+        let arguments = arguments.unwrap_or_default();
+        let run = Run::new(&self.workflow, &head, &arguments, history);
         *self.slot.run.lock() = Arc::downgrade(&run);
         let mut execution = Execution::new(run);
         let ended = self
-            .finish(&mut execution, head.clone(), &arguments.unwrap_or_default())
+            .finish(&mut execution, head.clone(), &arguments)
             .await;
         drop(execution);
         let Err(Halt::Parked(why)) = ended else {
@@ -319,15 +320,15 @@ impl Driver {
             ..
         } = change;
         let deletes: Vec<String> = {
-            let state = run.state();
+            let mut state = run.state();
+            clears.iter().for_each(|prefix| state.note_cleared(prefix));
             clears
                 .iter()
                 .flat_map(|prefix| state.history.paths_from(prefix))
                 .cloned()
                 .collect()
         };
-        let mut exposed = run.state().exposed_steps(&puts, &clears);
-        let unused = run.state().next_position;
+        let pins = run.state().pins(&puts);
         let ended = run.state().keys_of_ended_steps(&self.turn.actor, &puts);
         let has_update = update.is_some();
         let work = move |state: Option<&mut StateArc>, turn: &Arc<Turn>| {
@@ -339,14 +340,7 @@ impl Driver {
                 record.value = Some(update(state, turn)?);
                 record.cause.0 = turn.popped().map(|cause| (cause, 0));
             }
-            let mut has_cause = false;
-            for (_, record) in &mut puts {
-                has_cause |= record.place_cause(unused);
-            }
-            if has_cause {
-                exposed.iter_mut().for_each(|(_, record)| record.began = turn.now);
-                puts.extend(exposed);
-            }
+            pins.add_to(&mut puts, turn.now);
             let mut effects: Vec<Effect> = messages.into_iter().map(Effect::Queue).collect();
             effects.extend(
                 deletes
@@ -382,15 +376,7 @@ impl Driver {
         };
         let (written, deletes) = committed.ok_or(Halt::Changed)?;
         self.due = due.or(self.due);
-        let mut state = run.state();
-        deletes.iter().for_each(|path| state.history.remove(path));
-        for (path, record, len) in written {
-            if record.brought().is_some() {
-                state.next_position = unused + 1;
-            }
-            state.unrecorded.remove(&path);
-            state.history.insert(path, record, len);
-        }
+        run.state().apply(written, &deletes);
         Ok(())
     }
 

@@ -325,8 +325,8 @@ impl<A: Actor> Step<A> {
     }
 
     /// The idempotency key of this step: 32 hexadecimal digits. It is the same in each attempt, and differs between actors, runs,
-    /// rounds and names. After a restore, it is the same only if the run and its messages have the same causes. So for an effect that
-    /// must happen once across a restore, name the job instead, and never by a counter or row id.
+    /// rounds and names. After a restore, it is the same only if the run has the same arguments, messages and earlier results. So for an
+    /// effect that must happen once across a restore, name the job instead, and never by a counter or row id.
     pub fn key(&self) -> String {
         format!("{:032x}", self.context.request_id().session.0)
     }

@@ -196,10 +196,7 @@ impl Operation {
             return;
         }
         let turn = self.live().await;
-        // Otherwise no commit comes between, so a replay chooses the same salt.
-        if !self.run.state().changes.is_empty() {
-            self.store_salt().await;
-        }
+        self.store_salt().await;
         (self.record.count, self.record.cause.0) = (1, None);
         self.finish(Progress::Done, &turn);
         let path = self.path.clone();
@@ -296,12 +293,9 @@ impl Operation {
         let mut record = self.record.clone();
         (record.progress, record.ended) = (Progress::Done, Some(turn.host.now()));
         record.value = found.message.as_ref().map(|stored| stored.body.to_vec());
-        match &found.message {
-            Some(message) if self.run.state().is_signal(&self.path, &message.body) => {
-                record.take_signal(self.run.state().salt_at(&self.path), &self.path, message);
-            }
-            Some(message) => record.take_cause(turn, message)?,
-            None => {}
+        if let Some(message) = &found.message {
+            let state = self.run.state();
+            state.note_message(turn, (&self.path, &mut record), message)?;
         }
         let mut change = Change::default();
         change.puts.push((self.path.clone(), record.clone()));

@@ -15,9 +15,10 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
-use clinch_types::{ActorError, Trailing, WallMs, codec};
+use clinch_types::{ActorError, Trailing, WallMs, codec, hash_128};
 
 use super::{GROUP, WORKFLOW_KEYS};
+use crate::cbor::with_sorted_maps;
 use crate::context::kv::after_prefix;
 use crate::context::turn::Effect;
 use crate::{Error, Kv, KvEntry, Turn};
@@ -50,6 +51,8 @@ pub(super) struct Head {
     pub(super) parked: Option<String>,
     /// The keys of its steps do not depend on the id of the actor.
     pub(super) is_cause: Trailing<()>,
+    /// Only after that: they are hashes of their inputs. The run began at layout 10 or later.
+    pub(super) hashes_inputs: Trailing<()>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -119,6 +122,18 @@ impl Failure {
 
     pub(super) fn is_cancelled(&self) -> bool {
         self.error.is(GROUP, "cancelled")
+    }
+
+    /// The hash of all that the function can learn from it.
+    pub(super) fn hash(&self) -> u128 {
+        let metadata = self.error.metadata.as_deref().unwrap_or_default();
+        hash_128(&[
+            self.error.group.as_bytes(),
+            self.error.code.as_bytes(),
+            self.error.message.as_bytes(),
+            &with_sorted_maps(metadata),
+            self.cause.as_deref().unwrap_or_default().as_bytes(),
+        ])
     }
 
     pub(super) fn to_error(&self) -> Error {
@@ -276,6 +291,12 @@ impl History {
 /// A path as people read it.
 pub(super) fn shown(path: &str) -> String {
     path.trim_start_matches(UNDO).replace(INSIDE, "/")
+}
+
+/// The paths of the operations around this one.
+pub(super) fn around(path: &str) -> impl DoubleEndedIterator<Item = &str> {
+    let path = path.trim_start_matches(UNDO);
+    path.match_indices(INSIDE).map(|(end, _)| &path[..end])
 }
 
 pub(super) fn head_key(workflow: &str) -> Vec<u8> {

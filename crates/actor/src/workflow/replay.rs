@@ -194,7 +194,7 @@ pub(crate) fn problems(workflows: &[Workflow], rows: &[KvEntry]) -> Vec<String> 
             .iter()
             .find(|row| row.key == key)
             .map_or(&[][..], |row| &row.value);
-        let mut execution = Execution::new(Run::new(workflow, &head, history));
+        let mut execution = Execution::new(Run::new(workflow, &head, arguments, history));
         execution.replay(workflow, &head, arguments).err()
     };
     records::heads(rows).filter_map(problem).collect()

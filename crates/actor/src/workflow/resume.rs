@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::Workflow;
 use super::deadline::is_deadline;
-use super::records::{self, Head, History, INSIDE, Kind, Progress, Record, UNDO, shown};
+use super::records::{self, Head, History, Kind, Progress, Record, around, shown};
 use super::replay::{Execution, Output};
 use super::run::Run;
 use crate::{Error, Kv, Turn};
@@ -74,12 +74,6 @@ pub(super) struct FailedRun<'a> {
     history: History,
     arguments: Vec<u8>,
     now: WallMs,
-}
-
-/// The paths of the operations around this one.
-fn around(path: &str) -> impl Iterator<Item = &str> {
-    let path = path.trim_start_matches(UNDO);
-    path.match_indices(INSIDE).map(|(end, _)| &path[..end])
 }
 
 fn has_expired(record: &Record) -> bool {
@@ -215,7 +209,7 @@ impl<'a> FailedRun<'a> {
         for (path, record) in self.opened(open) {
             history.insert(path, record, 0);
         }
-        let mut execution = Execution::new(Run::new(self.workflow, self.head, history));
+        let mut execution = Execution::new(Run::new(self.workflow, self.head, &self.arguments, history));
         let output = execution.replay(self.workflow, self.head, &self.arguments)?;
         let has_undos = !execution.run.state().undos.is_empty();
         Ok((output, has_undos))

@@ -15,7 +15,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 
 use super::Workflow;
-use super::keys::{Branches, Salt};
+use super::keys::{Branches, Rule, Salt};
 use super::operations::{Inbox, Policy, StepFn};
 use super::records::{Head, History, INSIDE, Kind, Progress, Record, UNDO, shortened, shown};
 use crate::{Error, QueueOp, StateArc, Turn};
@@ -89,6 +89,7 @@ pub(super) struct State {
     pub(super) history: History,
     /// That of the run, before any message.
     pub(super) salt: Salt,
+    pub(super) rule: Rule,
     /// The paths that the function has asked for.
     pub(super) asked: BTreeSet<String>,
     /// The first of them that has no record.
@@ -109,8 +110,6 @@ pub(super) struct State {
     pub(super) next_position: u64,
     /// The number of joins and races so far, and the branches of each operation inside one.
     pub(super) joins: u64,
-    /// The loops that have returned an error. Their records no longer change.
-    pub(super) failed_loops: BTreeSet<String>,
     pub(super) branches: BTreeMap<String, Branches>,
     /// Steps that have begun, and have no record yet.
     pub(super) unrecorded: BTreeMap<String, Record>,
@@ -168,14 +167,18 @@ pub(super) struct Run {
 }
 
 impl Run {
-    pub(super) fn new(workflow: &Workflow, head: &Head, history: History) -> Arc<Self> {
-        let positions = history
-            .iter()
-            .map(|(_, record)| record.brought().map_or(record.position + 1, |(_, from)| from));
+    pub(super) fn new(workflow: &Workflow, head: &Head, arguments: &[u8], history: History) -> Arc<Self> {
+        let positions = history.iter().map(|(_, record)| {
+            record
+                .brought()
+                .map_or(0, |(_, from)| from)
+                .max(record.position + 1)
+        });
         let state = State {
             next_position: positions.max().unwrap_or(0),
             history,
             salt: Salt::of_run(head),
+            rule: Rule::of(&workflow.run, head, arguments),
             asked: BTreeSet::new(),
             first_new: None,
             scope: Arc::new(Scope {
@@ -193,7 +196,6 @@ impl Run {
             parked: None,
             is_dropping: false,
             joins: 0,
-            failed_loops: BTreeSet::new(),
             branches: BTreeMap::new(),
             unrecorded: BTreeMap::new(),
         };

@@ -156,6 +156,10 @@ impl Host for ShardHost {
         Ok(head.and_then(|head| crate::images::versions::imported_at(head.version)))
     }
 
+    fn has_newest_layout(&self) -> bool {
+        (self.context.has_newest_layout)()
+    }
+
     fn random_u128(&self) -> u128 {
         self.context.rng.u128()
     }

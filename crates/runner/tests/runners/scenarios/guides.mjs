@@ -156,7 +156,9 @@ export default {
 			const PORT = t.cluster.port + 7;
 			const url = `http://127.0.0.1:${PORT}`;
 			launch(t, "provider", [process.execPath, "src/provider.ts"], { PORT });
-			for (const body of ["first", "second"]) await until("the provider", () => fetch(url, { method: "POST", headers: { "idempotency-key": "a" }, body }));
+			const post = (body) => fetch(url, { method: "POST", headers: { "idempotency-key": "a" }, body });
+			await until("the provider", () => post("first"));
+			assert.equal([(await post("first")).status, (await post("second")).status], [200, 400]);
 			assert.equal(await (await fetch(url)).json(), { a: "first" });
 		},
 

@@ -56,7 +56,7 @@ impl Till {
     #[action]
     fn spread(&mut self, c: &Ctx<Self>, payer: String, goes_on: bool) -> Result<()> {
         charge(c, &payer, c.request_id())?;
-        c.me().once(format!("{payer} run")).id(&payer).start()?;
+        c.me().once(format!("{payer} run")).id(&payer).again().start()?;
         c.queue("jobs").push(&format!("{payer} job"))?;
         if goes_on {
             c.me().spread(format!("{payer} later"), false).after(SECOND)?;
@@ -155,7 +155,7 @@ impl Till {
         while let Some(job) = c.queue::<String>("jobs").next().await? {
             charge(&c, &job, job.key())?;
             c.try_update(move |_, c| {
-                c.me().once(format!("{} run", *job)).id(&*job).start()?;
+                c.me().once(format!("{} run", *job)).id(&*job).again().start()?;
                 job.ack_in(c)
             })
             .await?;
@@ -269,6 +269,24 @@ async fn key_of_a_round_comes_from_its_message_also_in_a_run_from_before_layout_
 }
 
 #[tokio::test(start_paused = true)]
+async fn key_of_a_repeated_sale_is_the_same_in_another_round_and_that_of_an_equal_sale_is_not() {
+    for nests in 0..4 {
+        let (engine, till, provider) = start();
+        till.serve(nests).launch().await.unwrap();
+        let image = export(&engine).await;
+        for (ticket, sales) in [(1, ["ada 1", "bob 1"]), (2, ["bob 1", "ada 2"])] {
+            for sale in sales {
+                let push = till.queue("sales").push(&sale[..3]);
+                push.idempotency_key(sale).await.unwrap();
+            }
+            sleep(SECOND).await;
+            image.import(&engine, ticket).await.unwrap();
+        }
+        assert_eq!(provider.counts(), [4, 2, 3], "{nests}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn key_of_a_step_is_not_changed_by_a_message_beside_it_nor_by_a_second_approval() {
     let (engine, till, provider) = start();
     till.beside().launch().await.unwrap();
@@ -329,8 +347,9 @@ async fn key_of_a_round_without_a_message_comes_from_the_job_that_it_reads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn key_of_a_round_comes_from_the_jobs_that_an_earlier_round_has_read_for_it() {
+async fn key_of_a_round_at_layout_9_comes_from_the_jobs_that_an_earlier_round_has_read_for_it() {
     let (engine, till, provider) = start();
+    engine.set_newest_layout(false);
     till.work_off_batch().launch().await.unwrap();
     let image = export(&engine).await;
     for (ticket, batch) in [(1, "old"), (2, "new"), (3, "old")] {

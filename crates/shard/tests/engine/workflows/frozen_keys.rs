@@ -70,14 +70,18 @@ impl Keyed {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn automatic_keys_keep_their_bytes() {
+/// The runs begin at this layout, and continue at the newest.
+async fn check(has_newest_layout: bool, frozen: &str) {
     let engine = Engine::start(Registry::new().actor::<Keyed>());
+    engine.set_newest_layout(has_newest_layout);
     let keyed = engine.get::<Keyed>("a");
     keyed.begin().idempotency_key("order-7f3a").await.unwrap();
+    engine.set_newest_layout(true);
     keyed.consume().await.unwrap();
     keyed.all_run().result().await.unwrap_err();
+    engine.set_newest_layout(has_newest_layout);
     assert!(keyed.all_run().retry().await.unwrap());
+    engine.set_newest_layout(true);
     sleep(5 * SECOND).await;
     let mut keys = Vec::from_iter(
         CALLS
@@ -87,8 +91,15 @@ async fn automatic_keys_keep_their_bytes() {
     );
     keys.sort();
     let keys = keys.concat();
-    assert!(
-        keys == include_str!("frozen_keys.txt"),
-        "the keys are now:\n{keys}"
-    );
+    assert!(keys == frozen, "the keys are now:\n{keys}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn automatic_keys_of_runs_that_began_at_layout_9_keep_their_bytes() {
+    check(false, include_str!("frozen_keys.txt")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn automatic_keys_keep_their_bytes() {
+    check(true, include_str!("frozen_keys_of_inputs.txt")).await;
 }

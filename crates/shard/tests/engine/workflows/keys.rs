@@ -193,10 +193,11 @@ impl Payer {
 }
 
 /// Runs the program to its end. Returns whether the power was cut.
-async fn run(program: &Part, batch: u32) -> bool {
+async fn run(program: &Part, batch: u32, has_newest_layout: bool) -> bool {
     EXECUTIONS.set(0);
     TIMING.set(batch);
     let engine = Engine::start(Registry::new().actor::<Payer>());
+    engine.set_newest_layout(has_newest_layout);
     let payer = engine.get::<Payer>("a");
     payer
         .supply(program.clone())
@@ -222,11 +223,11 @@ async fn run(program: &Part, batch: u32) -> bool {
 
 async fn check(seed: u64, is_free: bool) {
     let rng = NodeRng::new(Some(seed));
-    for _ in 0..30 {
+    for number in 0..40 {
         let program = random_part(&rng, &Cell::new(1), 3, is_free);
         let (mut keys, mut works) = (BTreeMap::new(), BTreeMap::new());
         for batch in 1.. {
-            let was_cut = run(&program, batch).await;
+            let was_cut = run(&program, batch, number % 4 > 0).await;
             for (work, key) in CALLS.take() {
                 assert_eq!(
                     keys.entry(work.clone()).or_insert(key.clone()),

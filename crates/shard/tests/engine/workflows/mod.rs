@@ -3,6 +3,7 @@
 mod changes;
 mod frozen_keys;
 mod full_disk;
+mod inputs;
 mod keys;
 mod operations;
 mod orders;
@@ -94,7 +95,15 @@ fn code_of<T: std::fmt::Debug>(result: Result<T>) -> String {
 #[cfg(all(feature = "planted", debug_assertions))]
 #[test]
 fn planted_bugs_of_workflows_are_found() {
-    let tests: [(&str, fn()); 4] = [
+    let tests: [(&str, fn()); 6] = [
+        (
+            "key-ignores-updates",
+            inputs::key_of_a_step_returns_after_a_restore_only_with_the_same_inputs,
+        ),
+        (
+            "step-sees-later-inputs",
+            inputs::key_of_a_step_is_not_changed_by_a_result_that_came_while_it_ran,
+        ),
         (
             "step-before-replay-ends",
             changes::workflow_with_a_new_step_is_parked_until_the_old_code_returns,

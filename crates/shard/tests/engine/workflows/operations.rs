@@ -343,6 +343,12 @@ async fn running_step_keeps_its_actor_awake_is_shown_and_streams_events() {
 #[tokio::test(start_paused = true)]
 async fn records_of_a_run_keep_their_bytes() {
     let (engine, lab, id) = lab().await;
+    lab.flaky(SECOND).await.unwrap();
+    let head = rows_of(&engine, id).remove(1).value;
+    assert!(head.ends_with(b"\x02\x01\xf6\x00\x01\x01"), "{head:?}");
+
+    let (engine, lab, id) = self::lab().await;
+    engine.set_newest_layout(false);
     FAILING.set(vec!["call"]);
     lab.flaky(SECOND).await.unwrap();
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
