@@ -53,7 +53,7 @@ pub enum Kind {
     Start,
     /// A scheduled action.
     Schedule,
-    /// A run of a workflow.
+    /// A run of a workflow, unless it ends with `Error::user`.
     Workflow,
     /// The code cannot continue a run.
     Parked,

@@ -83,7 +83,8 @@ impl Troubles {
         let name = format!("{}.{}", error.group(), error.code());
         let is_new = turn.is_some_and(|turn| turn.origin == crate::Origin::Create);
         let is_asked = kind == Kind::Call || kind == Kind::Start && is_new;
-        if is_asked && !is_failure(error) {
+        let is_refusal = kind == Kind::Workflow && error.group() == group::USER;
+        if is_refusal || is_asked && !is_failure(error) {
             tracing::debug!(
                 target: LOG,
                 r#type = %who.name, key = %who.key, %action, namespace = %who.namespace, actor = %who.id, error = %name,

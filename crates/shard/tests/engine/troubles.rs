@@ -71,9 +71,12 @@ impl Hop {
     }
 
     #[workflow]
-    async fn pay(w: Flow<Self>) -> Result<()> {
+    async fn pay(w: Flow<Self>, is_declined: bool) -> Result<()> {
         w.sleep("a moment", Duration::from_secs(1)).await?;
-        Err(Error::user("declined", "the bank has declined"))
+        Err(match is_declined {
+            true => Error::user("declined", "the bank has declined"),
+            false => Error::internal("the bank is down"),
+        })
     }
 }
 
@@ -189,10 +192,11 @@ async fn failing_actor_is_named_before_its_callers_without_its_cause() {
 async fn error_of_the_application_is_a_failure_only_where_no_caller_gets_it() {
     let (engine, _) = with_meter("offline").await;
     survey(engine.clone()).await.unwrap_err();
-    assert_eq!(counted(&engine), []);
     let meter = engine.get::<Hop>("meter");
+    meter.pay(true).await.unwrap_err();
+    assert_eq!((counted(&engine), report(&engine).failing.len()), (vec![], 0));
     meter.read_later().await.unwrap();
-    meter.pay().await.unwrap_err();
+    meter.pay(false).launch().await.unwrap();
     eventually("both have failed", || async { counted(&engine).len() == 2 }).await;
     meter.damage("cannot start".into()).await.unwrap();
     engine.restart(Registry::new().actor::<Hop>()).await;
