@@ -1,20 +1,23 @@
 //! The operations around other operations: `join`, `race` and `repeat`.
 //!
-//! Invariant: the commit that ends a round or decides a race deletes the records that no replay will ask for.
+//! Invariant: the commit that ends a round or decides a race deletes the records that no replay will ask for. A race whose loser has
+//! steps of `on_failure` stays unfinished until they have run, and keeps its records: only their replay can declare those steps again.
 //! A `join` records nothing.
 
 use std::future::poll_fn;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use clinch_types::{WallMs, planted};
+use futures_util::future;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::operations::bounded;
 use super::records::{INSIDE, Kind, Progress, Record, shown};
-use super::run::{Change, Operation, Run, Scope};
+use super::replay::{POLLS_MAX, Signal};
+use super::run::{Change, Operation, Run, Scope, State};
 use crate::{BoxFuture, Error, cbor};
 
 /// Polls a future so that its operations belong to `scope`.
@@ -28,6 +31,19 @@ pub(super) fn poll_in<T>(
     let polled = future.as_mut().poll(context);
     run.state().scope = outer;
     polled
+}
+
+/// Polls a branch that was too late or has lost as far as its records go. The run is being replayed, so nothing starts.
+pub(super) fn replay<T>(run: &Run, scope: &Arc<Scope>, mut branch: BoxFuture<'_, T>) {
+    for _ in 0..POLLS_MAX {
+        let signal = Arc::<Signal>::default();
+        let waker = Waker::from(signal.clone());
+        if poll_in(run, scope, &mut branch, &mut Context::from_waker(&waker)).is_ready() || !signal.is_woken()
+        {
+            break;
+        }
+    }
+    run.discard(branch);
 }
 
 /// The branches of a join. Begin it where it is polled.
@@ -50,7 +66,6 @@ fn branch_prefix(race: &str, branch: u64) -> String {
 
 /// Adds the decision of a race to a change. `record.count` is the winner.
 pub(super) fn win(change: &mut Change, race: &str, mut record: Record, now: WallMs) {
-    change.clears.push(branch_prefix(race, 1 - record.count));
     (record.progress, record.ended) = (Progress::Done, Some(now));
     if record.began == WallMs(0) {
         record.began = now;
@@ -58,8 +73,25 @@ pub(super) fn win(change: &mut Change, race: &str, mut record: Record, now: Wall
     change.puts.push((race.to_owned(), record));
 }
 
-/// Polls both branches until one has won, and returns its output.
-pub(super) async fn race<T>(run: &Arc<Run>, name: &str, branches: [BoxFuture<'_, T>; 2]) -> T {
+/// Deletes the losers of the races that a change decides, or leaves such a race unfinished. Call it just before the commit: until then,
+/// a loser may still declare a step of `on_failure`.
+pub(super) fn end_races(state: &State, change: &mut Change) {
+    let races = change.puts.iter_mut().filter(|(_, it)| it.kind == Kind::Race);
+    for (race, record) in races {
+        let loser = branch_prefix(race, 1 - record.count);
+        match state
+            .undos
+            .iter()
+            .any(|undo| undo.scope.prefix.starts_with(&loser))
+        {
+            true => (record.progress, record.ended) = (Progress::Unfinished, None),
+            false => change.clears.push(loser),
+        }
+    }
+}
+
+/// Polls both branches until one has won, and returns its output when the other one is undone.
+pub(super) async fn race<T>(run: &Arc<Run>, name: &str, mut branches: [BoxFuture<'_, T>; 2]) -> T {
     let mut race = run.ask(Kind::Race, name).await;
     let scope_of = run.state().branches_of(race.scope.clone());
     let scopes = [0, 1].map(|branch| {
@@ -72,43 +104,34 @@ pub(super) async fn race<T>(run: &Arc<Run>, name: &str, branches: [BoxFuture<'_,
         scope.races.push((race.path.clone(), record));
         Arc::new(scope)
     });
-    let mut branches = branches.map(Some);
     let (winner, output) = poll_fn(|context| {
-        let recorded = run.state().history.winner(&race.path);
-        let end = |loser: usize, branches: &mut [Option<BoxFuture<'_, T>>; 2]| {
-            if let Some(branch) = branches[loser].take() {
-                run.discard(branch);
-                let undos = run.state().take_undos(&scopes[loser].prefix);
-                if let (Some(undo), Some(turn)) = (undos.last(), &run.state().turn) {
-                    let (actor, workflow, step) = (turn.actor.id, &*run.workflow, &undo.name);
-                    tracing::warn!(%actor, workflow, race = name, step, "the loser of a race is not undone: `w.deadline` runs its steps of `on_failure`");
-                }
-                drop(undos);
-                run.state().skip(&scopes[loser].prefix);
-            }
-        };
-        if let Some(winner) = recorded {
-            end(usize::from(winner == 0), &mut branches);
+        if let Some(winner) = run.state().history.winner(&race.path) {
+            return Poll::Ready((usize::from(winner != 0), None));
         }
         for index in [0, 1] {
-            if let Some(branch) = &mut branches[index]
-                && let Poll::Ready(output) = poll_in(run, &scopes[index], branch, context)
-            {
-                end(1 - index, &mut branches);
-                return Poll::Ready((index as u64, output));
+            if let Poll::Ready(output) = poll_in(run, &scopes[index], &mut branches[index], context) {
+                return Poll::Ready((index, Some(output)));
             }
         }
         Poll::Pending
     })
     .await;
-    if run.state().history.winner(&race.path).is_none() {
-        let turn = race.live().await;
-        race.record.count = winner;
-        let mut change = Change::default();
-        win(&mut change, &race.path, race.record.clone(), turn.host.now());
-        race.commit(change).await;
+    branches.swap(0, winner);
+    let ([mut first, loser], lost) = (branches, &scopes[1 - winner]);
+    let is_replayed = run.state().turn.is_none();
+    match is_replayed && !race.is_finished() {
+        true => replay(run, lost, loser),
+        false => run.discard(loser),
     }
-    race.end();
+    run.state().skip(&lost.prefix);
+    // A branch that has won by a message goes on meanwhile.
+    let winning = async {
+        match output {
+            Some(output) => output,
+            None => poll_fn(|context| poll_in(run, &scopes[winner], &mut first, context)).await,
+        }
+    };
+    let (output, ()) = future::join(winning, race.end_race(winner as u64, &lost.prefix)).await;
     output
 }
 
@@ -153,6 +176,37 @@ where
 }
 
 impl Operation {
+    /// Records the winner, unless a message has, and undoes the loser.
+    async fn end_race(&mut self, winner: u64, loser: &str) {
+        let progress = |run: &Run, race: &str| {
+            let state = run.state();
+            let record = state.history.get(race).filter(|it| it.kind == Kind::Race);
+            record.map(|record| record.progress)
+        };
+        if progress(&self.run, &self.path).is_none() {
+            self.commit_winner(winner).await;
+        }
+        let is_unfinished = progress(&self.run, &self.path) == Some(Progress::Unfinished);
+        if is_unfinished {
+            self.run.undo(loser).await;
+        }
+        let undos = self.run.state().take_undos(loser);
+        drop(undos);
+        if is_unfinished {
+            self.is_new = false;
+            self.commit_winner(winner).await;
+        }
+        self.end();
+    }
+
+    async fn commit_winner(&mut self, winner: u64) {
+        let turn = self.live().await;
+        self.record.count = winner;
+        let mut change = Change::default();
+        win(&mut change, &self.path, self.record.clone(), turn.host.now());
+        self.commit(change).await;
+    }
+
     async fn scope_of_round(&self) -> Arc<Scope> {
         let (version, ours) = (self.record.version, self.run.version);
         if version > ours {

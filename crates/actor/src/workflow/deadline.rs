@@ -6,15 +6,13 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Waker};
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
 
 use super::GROUP;
-use super::branches::poll_in;
+use super::branches::{poll_in, replay};
 use super::records::{Failure, Kind, Progress, Record, shown};
-use super::replay::{POLLS_MAX, Signal};
 use super::run::{Operation, Run, Scope};
 use crate::{BoxFuture, Error};
 
@@ -79,19 +77,6 @@ async fn in_time<T>(deadline: &mut Operation, work: impl Future<Output = T> + Un
     };
     deadline.run.state().waits.remove(&deadline.path);
     output
-}
-
-/// Polls a branch that was too late as far as its records go. The run is being replayed, so nothing starts.
-fn replay<T>(run: &Run, scope: &Arc<Scope>, mut branch: BoxFuture<'_, T>) {
-    for _ in 0..POLLS_MAX {
-        let signal = Arc::<Signal>::default();
-        let waker = Waker::from(signal.clone());
-        if poll_in(run, scope, &mut branch, &mut Context::from_waker(&waker)).is_ready() || !signal.is_woken()
-        {
-            break;
-        }
-    }
-    run.discard(branch);
 }
 
 async fn end(mut deadline: Operation, progress: Progress) {

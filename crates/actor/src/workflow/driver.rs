@@ -157,9 +157,7 @@ impl Driver {
         let run = Run::new(&self.workflow, &head, &arguments, history);
         *self.slot.run.lock() = Arc::downgrade(&run);
         let mut execution = Execution::new(run);
-        let ended = self
-            .finish(&mut execution, head.clone(), &arguments)
-            .await;
+        let ended = self.finish(&mut execution, head.clone(), &arguments).await;
         drop(execution);
         let Err(Halt::Parked(why)) = ended else {
             return ended.map(|()| false);
@@ -308,9 +306,10 @@ impl Driver {
         &mut self,
         run: &Run,
         head: &Head,
-        change: Change,
+        mut change: Change,
         due: Option<WallMs>,
     ) -> Result<(), Halt> {
+        super::branches::end_races(&run.state(), &mut change);
         let (name, head) = (self.workflow.run.clone(), (head.run, head.generation));
         let Change {
             mut puts,

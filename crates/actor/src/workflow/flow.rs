@@ -191,7 +191,7 @@ impl<A> Flow<A> {
     }
 
     /// Runs two branches at once. The first that ends, or that takes a message, wins, also with an error. The loser is dropped,
-    /// together with its steps of `on_failure`. A step of the loser may have had its effect: for a time limit, use [`Flow::deadline`].
+    /// and the steps of `on_failure` that it has declared run before the race returns.
     pub fn race<'a, T: Send + 'a, U: Send + 'a>(
         &self,
         name: impl Into<String>,

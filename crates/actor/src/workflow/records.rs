@@ -178,7 +178,7 @@ impl Kind {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub(super) enum Progress {
-    /// A wait, the pause before the next attempt of a step, or a loop that has further rounds.
+    /// A wait, the pause before the next attempt of a step, a loop that has further rounds, or a race whose loser is being undone.
     Unfinished,
     Done,
     Failed,

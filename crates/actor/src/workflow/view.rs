@@ -211,7 +211,9 @@ fn history(turn: &Arc<Turn>, name: &str, head: &Head, entries_max: usize) -> Res
             Progress::Done => FlowStatus::Done,
             Progress::Failed => FlowStatus::Failed,
             Progress::Unfinished if is_abandoned => FlowStatus::Cancelled,
-            Progress::Unfinished if running.contains_key(*path) || record.kind == Kind::Repeat => {
+            Progress::Unfinished
+                if running.contains_key(*path) || matches!(record.kind, Kind::Repeat | Kind::Race) =>
+            {
                 FlowStatus::Running
             }
             Progress::Unfinished => FlowStatus::Waiting,

@@ -253,13 +253,13 @@ async fn race_is_won_by_the_branch_that_takes_a_message() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn race_loser_takes_no_message_and_undoes_nothing() {
+async fn race_loser_takes_no_message_and_is_undone_once() {
     let (_engine, lab, _) = lab().await;
     lab.either(10 * SECOND).launch().await.unwrap();
     sleep(11 * SECOND).await;
     lab.queue("numbers").push(7).await.unwrap();
     assert_eq!(code_of(lab.either_run().result().await), "user.late");
-    assert_eq!((lab.look().await.unwrap().1, called().len()), (1, 0));
+    assert_eq!((lab.look().await.unwrap().1, called().len()), (1, 1));
 }
 
 #[tokio::test(start_paused = true)]

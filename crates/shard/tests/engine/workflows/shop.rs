@@ -85,6 +85,25 @@ impl Shop {
         shipped.and(Err(Error::user("returned", "")))
     }
 
+    /// Its first branch loses. The other one ends after five seconds, or wins by a message and goes on for five.
+    #[workflow]
+    async fn outrun(w: Flow<Self>, by_message: bool, is_first: bool) -> Result<()> {
+        let mut first: clinch::BoxFuture<'_, _> = Box::pin(charge_and_ship(&w, 60 * SECOND));
+        let mut second: clinch::BoxFuture<'_, _> = Box::pin(async {
+            w.on_failure("refund", |s| book(s, -100));
+            if by_message {
+                w.receive::<()>("stop").await?;
+            }
+            w.sleep("wait", 5 * SECOND).await
+        });
+        if !is_first {
+            std::mem::swap(&mut first, &mut second);
+        }
+        w.race("race", first, second).await?;
+        w.step("after", |s| book(s, 0)).await?;
+        Err(Error::user("returned", ""))
+    }
+
     #[workflow]
     async fn twice(w: Flow<Self>) -> Result<()> {
         w.repeat("tries", false, |w, is_last| async move {
@@ -165,6 +184,38 @@ async fn a_deadline_undoes_its_branch_once_with_a_crash_at_any_time() {
             assert_eq!(bank.booked().await.unwrap(), booked, "{outer} {crash}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_race_undoes_its_loser_once_with_the_power_cut_at_each_commit() {
+    for [by_message, is_first, is_kept] in (0..8).map(|bits| [1, 2, 4].map(|bit| bits & bit > 0)) {
+        for batch in 1.. {
+            let (engine, shop, bank) = start();
+            engine.cut_power_at(batch, is_kept);
+            shop.outrun(by_message, is_first).launch().await.unwrap();
+            sleep(5 * SECOND).await;
+            shop.queue("stop").push(()).await.unwrap();
+            let case = format!("{by_message} {is_first} {is_kept} {batch}");
+            assert_eq!(code_of(shop.outrun_run().result().await), "user.returned", "{case}");
+            assert_eq!(bank.booked().await.unwrap(), [1, 10, -10, -1, 0, -100], "{case}");
+            let entries = shop.outrun_run().history().await.unwrap().unwrap().entries;
+            assert!(entries.iter().all(|it| !it.name.contains("charge")), "{case}");
+            engine.stop().await;
+            if engine.awaits_power_cut() {
+                break;
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancellation_continues_to_undo_the_loser_of_a_race() {
+    let (_engine, shop, bank) = start();
+    shop.outrun(false, false).launch().await.unwrap();
+    sleep(6 * SECOND).await;
+    assert!(shop.outrun_run().cancel().await.unwrap());
+    assert_eq!(code_of(shop.outrun_run().result().await), "workflow.cancelled");
+    assert_eq!(bank.booked().await.unwrap(), [1, 10, -10, -1, -100]);
 }
 
 #[tokio::test(start_paused = true)]
