@@ -56,6 +56,7 @@ engine_errors! {
     KeyReused = ("actor", "key_reused"),
     NamespaceNotFound = ("namespace", "not_found"),
     AlreadyRunning = ("workflow", "already_running"),
+    AlreadyFinished = ("workflow", "already_finished"),
     InvalidRequest = ("actor", "invalid_request"),
     TurnTooLarge = ("actor", "turn_too_large"),
     KeyTooLarge = ("actor", "key_too_large"),
@@ -113,7 +114,8 @@ impl EngineError {
             | Self::DuplicateKey
             | Self::KeyReused
             | Self::NamespaceNotFound
-            | Self::AlreadyRunning => false,
+            | Self::AlreadyRunning
+            | Self::AlreadyFinished => false,
             // The work itself is too large or wrong, however long it waits.
             Self::InvalidRequest
             | Self::TurnTooLarge

@@ -42,7 +42,7 @@ const KEY_KEPT: Duration = Duration::from_secs(23 * 3600);
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum Command {
-    /// Begins a run with these arguments, which are CBOR in a byte string.
+    /// Begins a run with these arguments, which are CBOR in a byte string. A further argument `true` lets it use an id again.
     Start(Any),
     Cancel,
     /// After a failure, begins a new run.
@@ -97,22 +97,30 @@ fn find(turn: &Turn, name: &str) -> Result<Workflow, Error> {
     })
 }
 
-/// The number of a new run. The same cause repeats the run before with its keys, unless that was undone, or the caller uses an
-/// idempotency key again after it has expired.
+/// Whether a start has the cause of the run before, or of one that it has followed.
+fn has_cause_of(before: &Head, cause: u64) -> bool {
+    before.run.wrapping_sub(cause) < RUNS_OF_CAUSE
+}
+
+/// Whether the caller uses the idempotency key of the run before again after it has expired.
+fn has_expired(turn: &Turn, before: &Head) -> bool {
+    turn.origin == Origin::Call
+        && (turn.request_id() == turn.request || turn.request_id().seq == OF_KEYED_START)
+        && before.began.after(KEY_KEPT) <= turn.now
+}
+
+/// The number of a new run. The same cause repeats the run before with its keys, unless that was undone or its key has expired.
 fn number_of_run(turn: &Turn, cause: u64, before: Option<&Head>) -> u64 {
-    let Some(before) = before.filter(|before| before.run.wrapping_sub(cause) < RUNS_OF_CAUSE) else {
+    let Some(before) = before.filter(|before| has_cause_of(before, cause)) else {
         return cause;
     };
-    let has_expired = turn.origin == Origin::Call
-        && (turn.request_id() == turn.request || turn.request_id().seq == OF_KEYED_START)
-        && before.began.after(KEY_KEPT) <= turn.now;
-    before
-        .run
-        .wrapping_add((has_expired || matches!(before.phase, Phase::Failed(_))).into())
+    let is_new = has_expired(turn, before) || matches!(before.phase, Phase::Failed(_));
+    before.run.wrapping_add(is_new.into())
 }
 
 /// Begins a run with the commit of this exclusive turn, and deletes the records of the run before. Returns the number of the run.
-pub(super) fn start(turn: &Arc<Turn>, name: &str, arguments: Vec<u8>) -> Result<u64, Error> {
+/// Only `is_again` replaces a run with an id.
+pub(super) fn start(turn: &Arc<Turn>, name: &str, arguments: Vec<u8>, is_again: bool) -> Result<u64, Error> {
     let workflow = find(turn, name)?;
     let arguments = bounded(|| format!("the list of arguments of {name}"), arguments)?;
     let before = Head::read(turn, name)?;
@@ -123,6 +131,20 @@ pub(super) fn start(turn: &Arc<Turn>, name: &str, arguments: Vec<u8>) -> Result<
         return Err(Error::new(GROUP, "already_running", message));
     }
     let cause = turn.cause_of(&[b"run", name.as_bytes()], &arguments);
+    // Beside nodes of the last release, a program may still start runs that cannot say `again`.
+    if let Some(before) = &before
+        && workflow.id().is_some()
+        && !is_again
+        && turn.host.has_newest_layout()
+    {
+        if has_cause_of(before, cause as u64) && !has_expired(turn, before) {
+            return Ok(before.run);
+        }
+        let message = format!(
+            "{name} has already run, and an id is used once: await its result, give the new run another id, or start it with `.again()`"
+        );
+        return Err(Error::new(GROUP, "already_finished", message));
+    }
     let run = number_of_run(turn, cause as u64, before.as_ref());
     let repeated = before.as_ref().filter(|before| before.run == run);
     let generation = repeated.map_or(0, |before| before.generation.wrapping_add(1));
@@ -233,7 +255,7 @@ fn change(turn: &Arc<Turn>, name: &str, command: &Command) -> Result<bool, Error
         }
         (Command::Retry | Command::Resume, Phase::Failed(_)) => {
             let arguments = Kv::new(turn).get_bytes(records::arguments_key(name))?;
-            return start(turn, name, arguments.unwrap_or_default().into()).map(|_| true);
+            return start(turn, name, arguments.unwrap_or_default().into(), true).map(|_| true);
         }
         (_, Phase::Done(_) | Phase::Failed(_))
         | (Command::Cancel, Phase::Undoing(_))
@@ -261,7 +283,8 @@ pub(crate) fn command(turn: &Arc<Turn>, mut args: Args) -> Result<Vec<u8>, Error
     let name: String = args.take("workflow")?;
     match args.take("command")? {
         Command::Start(Any(ciborium::Value::Bytes(arguments))) => {
-            cbor::to_vec(&start(turn, &name, arguments)?)
+            let is_again: Option<bool> = args.take("again")?;
+            cbor::to_vec(&start(turn, &name, arguments, is_again == Some(true))?)
         }
         Command::Start(_) => Err(Error::invalid_request(
             "the arguments of a workflow are a byte string",

@@ -33,10 +33,12 @@ impl RawHandle {
 pub struct FlowCall<R> {
     workflow: FlowHandle<R>,
     arguments: Result<Vec<u8>, Error>,
+    is_again: bool,
 }
 
 impl<R> FlowCall<R> {
-    /// Gives the run an id of 1 to 64 bytes. Runs with different ids can be unfinished at the same time.
+    /// Gives the run an id of 1 to 64 bytes. Runs with different ids can be unfinished at the same time. An id is used once:
+    /// after its run has ended, a start fails with `workflow.already_finished`. An actor remembers the last 1,000 of each workflow.
     pub fn id(self, id: impl Display) -> Self {
         Self {
             workflow: self.workflow.id(id),
@@ -44,14 +46,23 @@ impl<R> FlowCall<R> {
         }
     }
 
+    /// Lets the run replace one with the same id that has ended.
+    pub fn again(self) -> Self {
+        Self {
+            is_again: true,
+            ..self
+        }
+    }
+
     /// Starts the run when this turn commits. For another actor, and in an action without `self`, the start is sent one way.
     ///
     /// # Errors
-    /// `workflow.already_running` when the actor's own run is unfinished; `workflow.value_too_large`; outside a turn.
+    /// `workflow.already_running` when the actor's own run is unfinished, `workflow.already_finished` when its id is used;
+    /// `workflow.value_too_large`; outside a turn.
     pub fn start(self) -> Result<(), Error> {
         match self.workflow.actor.own_turn() {
             Some(turn) if turn.kind == ActionKind::Exclusive => {
-                control::start(turn, &self.workflow.name, self.arguments?).map(drop)
+                control::start(turn, &self.workflow.name, self.arguments?, self.is_again).map(drop)
             }
             _ if self.workflow.actor.is_outside() => Err(Error::new(
                 clinch_types::group::ACTOR,
@@ -78,9 +89,11 @@ impl<R> FlowCall<R> {
             .workflow
             .actor
             .key_of_start(&self.workflow.name, &arguments, is_sent);
-        let start = self
-            .workflow
-            .command(Command::Start(Any(ciborium::Value::Bytes(arguments))));
+        let start = Command::Start(Any(ciborium::Value::Bytes(arguments)));
+        let start = match self.is_again {
+            true => (self.workflow.actor).action(COMMAND, (&self.workflow.name, start, true)),
+            false => self.workflow.command(start),
+        };
         match key {
             Some((key, cause)) => start
                 .idempotency_key(key)
@@ -122,6 +135,7 @@ impl<R> FlowHandle<R> {
         FlowCall {
             workflow: self,
             arguments,
+            is_again: false,
         }
     }
 

@@ -50,8 +50,8 @@ fn begin(c: &Ctx<Firm>, wage: u32) -> Result<()> {
     let cart = Cart::from_iter((0..if from == "updates" { 0 } else { 9 }).map(|item| (item, item)));
     match how {
         "send" => c.get::<Firm>("bank").pay(wage, cart).send(),
-        "start" => c.get::<Firm>("bank").payout(wage, cart).id(wage).start(),
-        _ => c.me().payout(wage, cart).id(wage).start(),
+        "start" => c.get::<Firm>("bank").payout(wage, cart).id(wage).again().start(),
+        _ => c.me().payout(wage, cart).id(wage).again().start(),
     }
 }
 

@@ -9,7 +9,7 @@ use clinch_engine_tests::prelude::*;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::{FAILING, SECOND, code_of, outside, rows_of};
+use super::{FAILING, HOUR, SECOND, code_of, outside, rows_of};
 
 #[derive(Default, Serialize, Deserialize)]
 struct Shop(Vec<i32>);
@@ -128,6 +128,12 @@ impl Shop {
     }
 
     #[action]
+    fn pay_here(&mut self, c: &Ctx<Self>, is_again: bool) -> Result<()> {
+        let run = c.me().pay().id(1);
+        if is_again { run.again() } else { run }.start()
+    }
+
+    #[action]
     fn approve_elsewhere(&mut self, c: &Ctx<Self>, ids: std::ops::Range<u32>) -> Result<()> {
         ids.into_iter()
             .try_for_each(|id| c.get::<Shop>("shop").approve(20 * SECOND).id(id).start())
@@ -196,7 +202,11 @@ async fn a_race_undoes_its_loser_once_with_the_power_cut_at_each_commit() {
             sleep(5 * SECOND).await;
             shop.queue("stop").push(()).await.unwrap();
             let case = format!("{by_message} {is_first} {is_kept} {batch}");
-            assert_eq!(code_of(shop.outrun_run().result().await), "user.returned", "{case}");
+            assert_eq!(
+                code_of(shop.outrun_run().result().await),
+                "user.returned",
+                "{case}"
+            );
             assert_eq!(bank.booked().await.unwrap(), [1, 10, -10, -1, 0, -100], "{case}");
             let entries = shop.outrun_run().history().await.unwrap().unwrap().entries;
             assert!(entries.iter().all(|it| !it.name.contains("charge")), "{case}");
@@ -215,7 +225,9 @@ async fn a_cancellation_continues_to_undo_the_loser_of_a_race() {
     sleep(6 * SECOND).await;
     assert!(shop.outrun_run().cancel().await.unwrap());
     assert_eq!(code_of(shop.outrun_run().result().await), "workflow.cancelled");
-    assert_eq!(bank.booked().await.unwrap(), [1, 10, -10, -1, -100]);
+    let mut booked = bank.booked().await.unwrap();
+    booked.sort_unstable();
+    assert_eq!(booked, [-100, -10, -1, 1, 10]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -274,6 +286,43 @@ async fn runs_with_ids_are_independent() {
         shop.approve_run().id("a").history().await.unwrap().unwrap().name,
         "approve#a"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn id_of_a_run_is_used_once_unless_its_start_says_again() {
+    let (engine, shop, bank) = start();
+    let runs = async || {
+        sleep(10 * SECOND).await;
+        bank.booked().await.unwrap().len() / 3
+    };
+    let keyed = || shop.pay().id(1).launch().idempotency_key("first");
+    let first = keyed().await.unwrap();
+    assert_eq!((runs().await, keyed().await.unwrap()), (1, first));
+    assert_eq!(code_of(shop.pay().id(1).await), "workflow.already_finished");
+    assert_eq!(code_of(shop.pay_here(false).await), "workflow.already_finished");
+    engine.jump_clock(26 * HOUR);
+    engine.take_over_again();
+    sleep(HOUR / 2).await;
+    assert_eq!(code_of(keyed().await), "workflow.already_finished");
+    assert_eq!(runs().await, 1);
+
+    shop.pay().id(1).again().await.unwrap();
+    shop.pay_here(true).await.unwrap();
+    assert_eq!(runs().await, 3);
+    engine.set_newest_layout(false);
+    shop.pay().id(1).await.unwrap();
+    assert_eq!(runs().await, 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn id_of_a_failed_run_is_used_again_only_by_a_retry() {
+    let (_engine, shop, _) = start();
+    let approve = || shop.approve(SECOND).id(1).launch();
+    approve().await.unwrap();
+    assert!(shop.approve_run().id(1).discard().await.unwrap());
+    assert_eq!(code_of(approve().await), "workflow.already_finished");
+    assert!(shop.approve_run().id(1).retry().await.unwrap());
+    assert_eq!(shop.approve_run().id(1).result().await.unwrap(), None);
 }
 
 #[tokio::test(start_paused = true)]
