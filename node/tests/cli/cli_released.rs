@@ -23,8 +23,8 @@
 //! with a token, and so with format 5 of the cluster state. `backup.tar.gz` is a backup of that: `cli_backups.rs` restores it.
 //!
 //! `layout-7.tar.gz` has the answers for idempotency keys: of a counter, of a destroyed one, and of a message that waits in its queue.
-//! `digests.tar.gz` has layout 7 with digests, a limit of a namespace, a paused counter and a failed send. Its clock was 50 years ahead, so
-//! that the send does not expire. `tails.tar.gz` has layout 7 in redb, with values that have tails, and automatic backups that fail.
+//! `digests.tar.gz` has layout 7 with digests, a limit of a namespace, a paused counter and a failed send. Its clock was 50 years ahead.
+//! `tails.tar.gz` has layout 7 in redb, with values that have tails, and automatic backups that fail.
 
 use std::path::Path;
 use std::process::Command;
@@ -198,7 +198,7 @@ fn a_data_directory_with_layout_7_opens_with_its_idempotency_keys() {
 #[test]
 fn a_data_directory_with_digests_opens_with_its_limit_pause_and_failed_send() {
     for engine in ENGINES {
-        let (_dir, _node, gateway) = start("digests.tar.gz", engine);
+        let (dir, _node, gateway) = start("digests.tar.gz", engine);
         let args = |line: &'static str| Vec::from_iter(line.split(' ').chain(["--gateway", &gateway]));
         assert_eq!(stdout_of(&args("verify")).matches("equal").count(), 3);
         assert!(stdout_of(&args("namespaces limit default")).contains("of 500.0 MiB"));
@@ -207,6 +207,20 @@ fn a_data_directory_with_digests_opens_with_its_limit_pause_and_failed_send() {
         assert!(failure_of(&read, 1).contains("actor.paused"));
         stdout_of(&args("actors resume 00000387e144990ff0c14b740a88ee83"));
         assert_eq!(stdout_of(&read).trim(), "4");
+
+        // Erasing an actor drops its failed send, and that of no other.
+        for (name, key, is_left) in [("counter", "paused", true), ("account", "rich", false)] {
+            let list = dir.path().join("list");
+            std::fs::write(&list, json!({ "name": name, "key": key }).to_string()).unwrap();
+            stdout_of(
+                &[
+                    args("actors destroy --yes"),
+                    vec!["--list", list.to_str().unwrap()],
+                ]
+                .concat(),
+            );
+            assert_eq!(stdout_of(&args("sends ls")).contains("deposit"), is_left);
+        }
     }
 }
 

@@ -15,7 +15,8 @@ use crate::{Any, Args, Error, cbor};
 /// The action that runs the hook. Its result says whether the send is dismissed.
 pub const SEND_FAILED: &str = "$sendFailed";
 
-/// A send that has failed for good. It is kept for `clinch sends`, unless the hook calls [`FailedSend::dismiss`].
+/// A send that has failed for good. It stays in `clinch sends` for 30 days if the hook succeeds, unless that calls
+/// [`FailedSend::dismiss`].
 #[derive(Debug, Clone)]
 pub struct FailedSend {
     target: Target,

@@ -386,7 +386,7 @@ impl Turn {
     }
 
     /// The key of this turn for effects outside; see [`Ctx::request_id`](crate::Ctx::request_id).
-    pub(crate) fn request_id(&self) -> RequestId {
+    pub fn request_id(&self) -> RequestId {
         if let Some(cause) = self.own_cause() {
             return cause;
         }

@@ -10,7 +10,7 @@ use clinch_types::sends::{SendId, SendStatus, SendsChange, SendsPage, SendsQuery
 use clinch_types::{ActorError, ActorId, ActorWarning, Key, Target, WallMs, codec, hosted};
 
 use super::outbox::Outbox;
-use super::stored::{FailedRecord, StoredSend, id_in, key_of, with_own_key};
+use super::stored::{FailedRecord, Mark, StoredSend, id_in, key_of, with_own_key};
 use crate::Context;
 use crate::regions::copies::{CopiesState, Serving};
 use crate::store::commit::Commit;
@@ -144,6 +144,7 @@ impl SendsAdmin<'_> {
             }
             (Some(SendsChange::Retry), _) => {
                 (send.record.at, send.retries) = (self.context.clock.wall(), send.retries.saturating_add(1));
+                send.mark.0.take_if(|mark| *mark == Mark::Told);
                 send.record.op = with_own_key(send.record.op, id, send.retries);
                 // In this order for a copy, which knows the send of a destroyed actor only by its old record.
                 self.outbox.send_alone(self.commit, id, &send);
@@ -162,6 +163,10 @@ impl SendsAdmin<'_> {
         error: ActorError,
     ) -> io::Result<UndeliveredSend> {
         let source = actor_record(self.commit, id.source)?;
+        let message = match send.mark.0 {
+            Some(Mark::Schedule) => format!("it was a schedule: {}", error.message),
+            Some(Mark::Told) | None => error.message,
+        };
         Ok(UndeliveredSend {
             id,
             status,
@@ -177,7 +182,7 @@ impl SendsAdmin<'_> {
             },
             action: clinch_actor::action_of_send(&send.record.op).0,
             cause: format!("{}.{}", error.group, error.code),
-            message: crate::diagnostics::misreads::shortened(&error.message),
+            message: crate::diagnostics::misreads::shortened(&message),
             since,
         })
     }

@@ -87,7 +87,7 @@ pub(crate) struct Outbox {
     ownership: Ownership,
     queues: BTreeMap<QueueId, Queue>,
     pub(crate) backlogs: Backlogs,
-    pub(super) failed: FailedSends,
+    pub(crate) failed: FailedSends,
     places: Places,
     traces: SendTraces,
     /// Sends that have arrived and are still stored. Their deletion is not worth a round of its own.
@@ -122,6 +122,8 @@ enum Arrived {
     Alone,
     /// The call of `on_send_failed`, which has dismissed its send.
     Dismissal,
+    /// That call, which has left its send.
+    Notice,
 }
 
 impl Drop for Outbox {
@@ -233,6 +235,7 @@ impl Outbox {
                 retries: 0,
                 cause: Trailing(cause),
                 namespace: Trailing(None),
+                mark: Trailing(None),
             };
             send.set_namespace(SendId { source, number }, namespace);
             send.write(commit, SendId { source, number });
@@ -468,6 +471,7 @@ impl Outbox {
                 Ok(output) if sent > 1 => Ok(Arrived::Batched(wire::arrived_in(&output).min(sent))),
                 Ok(_) if is_batched => Ok(Arrived::Batched(1)),
                 Ok(output) if is_notice && is_dismissal(&output) => Ok(Arrived::Dismissal),
+                Ok(_) if is_notice => Ok(Arrived::Notice),
                 Err(error) if !error.is(group::GUARD, SETTLED) => Err(error),
                 Ok(_) | Err(_) => Ok(Arrived::Alone),
             };
@@ -519,7 +523,8 @@ impl Outbox {
                 self.failed.delete(commit, first);
                 self.arrived(commit, queue, first);
             }
-            Ok(Arrived::Alone) => self.arrived(commit, queue, first),
+            Ok(Arrived::Notice) if (self.context.has_newest_layout)() => self.told(commit, queue, first),
+            Ok(Arrived::Alone | Arrived::Notice) => self.arrived(commit, queue, first),
             Err(_) if is_inquiry => self.places.of(queue).push(queue),
             // With a full batch, the next attempt gets the same error.
             Err(error) if error.delays_work() || commit.full() => self.delay(commit, queue, &error),
@@ -588,6 +593,18 @@ impl Outbox {
         }
         // The next send would acknowledge this one. After that, another owner could not learn that it has failed.
         commit.end_with(id.source, Release::NextSend(queue));
+    }
+
+    /// Ends the call of `on_send_failed`, and marks the record of its send.
+    fn told(&mut self, commit: &mut Commit, queue: QueueId, id: SendId) {
+        if commit.full() {
+            // The next attempt gets the same answer.
+            self.paused.insert((Instant::now() + PAUSE_MIN, queue));
+        } else if let Err(error) = self.failed.note_told(commit, id) {
+            commit.unreadable(&error);
+        } else {
+            self.arrived(commit, queue, id);
+        }
     }
 
     fn arrived(&mut self, commit: &mut Commit, queue: QueueId, id: SendId) {

@@ -29,6 +29,17 @@ pub(crate) struct StoredSend {
     pub(crate) cause: Trailing<RequestId>,
     /// Only after a cause: the namespace of the sender, if the target is an id.
     pub(crate) namespace: Trailing<String>,
+    /// Only after a namespace, and from layout 10.
+    pub(super) mark: Trailing<Mark>,
+}
+
+/// What sets a send apart. It is stored: add cases only at the end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub(super) enum Mark {
+    /// It has failed, and its sender's `on_send_failed` has committed.
+    Told,
+    /// It stands for a single schedule that has failed. Its sender has sent nothing, so the hook never gets it.
+    Schedule,
 }
 
 /// The value of a record [`RecordKind::FailedSend`].
@@ -46,6 +57,7 @@ impl StoredSend {
             retries: 0,
             cause: Trailing(None),
             namespace: Trailing(None),
+            mark: Trailing(None),
         });
         ordinary.or_else(|_| codec::decode(bytes))
     }
@@ -71,6 +83,12 @@ impl StoredSend {
             self.ensure_cause(id);
             self.namespace.0 = Some(namespace.to_owned());
         }
+    }
+
+    /// Stores a mark, and the fields before it.
+    pub(super) fn set_mark(&mut self, id: SendId, namespace: &str, mark: Mark) {
+        self.ensure_cause(id);
+        (self.namespace.0, self.mark.0) = (Some(namespace.to_owned()), Some(mark));
     }
 
     /// A send without a cause gets the request id of its number as that.
@@ -230,6 +248,7 @@ mod tests {
             retries: 0,
             cause: Trailing(None),
             namespace: Trailing(None),
+            mark: Trailing(None),
         };
         for (retries, rest) in [(0, &[][..]), (2, &[2])] {
             send.retries = retries;
@@ -246,6 +265,12 @@ mod tests {
         named.namespace.0 = Some("shop".into());
         assert_eq!(named.to_bytes().unwrap(), bytes);
         assert_eq!(StoredSend::from_bytes(&bytes).unwrap(), named);
+        for (mark, rest) in [(Mark::Told, [1, 0]), (Mark::Schedule, [1, 1])] {
+            named.mark.0 = Some(mark);
+            let bytes = [&bytes[..], &rest].concat();
+            assert_eq!(named.to_bytes().unwrap(), bytes);
+            assert_eq!(StoredSend::from_bytes(&bytes).unwrap(), named);
+        }
         let failed = FailedRecord {
             at: WallMs(7),
             error: ActorError::new("g", "c", "m"),

@@ -594,6 +594,8 @@ impl Shard {
                 let outcome = RunOutcome::Failed(format!("{}.{}", error.group(), error.code()));
                 let now = self.context.clock.wall();
                 self.schedules.advance(&mut self.commit, id, &entry, outcome, now);
+                let failed = &mut self.outbox.failed;
+                failed.keep_schedule((&mut self.commit, &self.context), (&entry, turn), &error);
                 self.actors.changes_beside(&self.commit, id);
                 self.commit.end(id);
             }

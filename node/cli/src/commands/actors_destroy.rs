@@ -3,7 +3,7 @@
 //! Invariant: a list is read and looked up as a whole before anything is destroyed. A line with an id never destroys another actor, so the
 //! command can be repeated.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ const FAILURES_MAX: usize = 50;
 /// Destroy an actor, or a list of them, and delete the data permanently
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "For a list, the command asks first. If it is interrupted, run it again.\n\nExamples:\n  \
+    after_help = "For a list, the command asks first, and also drops the actors' failed sends. If it is interrupted, run it again.\n\nExamples:\n  \
     clinch actors destroy 000003ff0123456789abcdef00112233\n  \
     clinch actors find order --where customer=ada --json > ada.jsonl\n  \
     clinch actors destroy --list ada.jsonl --dry-run"
@@ -210,6 +210,18 @@ impl Args {
             }
         }
         drop(counter);
+        // Those of an earlier run of the command, too.
+        let mut gone = BTreeSet::from_iter(lines.iter().filter_map(|(_, id)| *id));
+        actors.iter().for_each(|actor| _ = gone.remove(&actor.id));
+        gone.extend(destroyed.iter().map(|actor| actor.id));
+        match super::sends::drop_failed(&self.common, &gone).await {
+            Ok(0) => {}
+            Ok(count) => say(&format!("dropped {}", counted(count, "failed send"))),
+            Err(failure) => say(&visible(&format!(
+                "warning: their failed sends may remain, so run the command again with the admin token: {:#}",
+                failure.error
+            ))),
+        }
         print(&match self.common.json {
             true => {
                 let destroyed = destroyed.iter().map(|actor| actor_json(&actor.name, actor.id));

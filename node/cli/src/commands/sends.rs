@@ -1,5 +1,7 @@
 //! `clinch sends`: lists, retries and drops one-way sends that wait or have failed.
 
+use std::collections::BTreeSet;
+
 use clap::Subcommand;
 use clinch_client::percent_encode;
 use clinch_types::sends::{SendId, SendStatus, SendsPage, UndeliveredSend};
@@ -124,6 +126,25 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             summary
         }),
     }
+}
+
+/// Drops the failed sends and schedules of these actors, and returns their number.
+pub(super) async fn drop_failed(common: &Common, actors: &BTreeSet<ActorId>) -> Outcome<usize> {
+    let (mut senders, mut count) = (BTreeSet::<ActorId>::new(), 0);
+    let listed = each_page(common, Method::GET, "/cluster/sends?status=failed", |sends| {
+        senders.extend(sends.iter().filter_map(|send| actors.get(&send.id.source)));
+        true
+    });
+    listed.await?;
+    for sender in senders {
+        let path = format!("/cluster/sends/drop?from={sender}&status=failed");
+        let dropped = each_page(common, Method::POST, &path, |sends| {
+            count += sends.len();
+            true
+        });
+        dropped.await?;
+    }
+    Ok(count)
 }
 
 /// The actor of `--from`. An id is not looked up, because sends outlive their sender.

@@ -226,3 +226,105 @@ async fn g5_keys_count_for_sends_and_schedules_and_a_failure_does_not_use_one_up
     pass(1).await;
     assert_eq!(balance(&engine, "shop").await, 3);
 }
+
+async fn failed_after_a_month(engine: &Engine) -> Vec<String> {
+    engine.jump_clock(Duration::from_hours(24 * 31));
+    pass(70).await;
+    failed(engine).await.into_iter().map(|send| send.source).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_send_expires_only_after_its_hook_has_committed() {
+    for (batch, is_kept) in (0..).flat_map(|batch| [(batch, false), (batch, true)]) {
+        let engine = Engine::start(registry());
+        close(&engine, true).await;
+        engine.cut_power_at(engine.committed().0 + batch, is_kept);
+        for sender in ["payer", "deaf"] {
+            pay(&engine, sender, "deposit", "shop", 1).await;
+        }
+        pass(10).await;
+        let is_last = engine.awaits_power_cut();
+        assert_eq!(failed(&engine).await.len(), 2);
+        assert_eq!(
+            failed_after_a_month(&engine).await,
+            ["default/account/deaf"],
+            "{batch}"
+        );
+        engine.stop().await;
+        if is_last {
+            return;
+        }
+    }
+}
+
+#[cfg(all(feature = "planted", debug_assertions))]
+#[test]
+fn planted_expiry_of_an_untold_send_is_found() {
+    let run = || {
+        clinch_types::probe::plant(Some("untold-send-expires"));
+        failed_send_expires_only_after_its_hook_has_committed();
+    };
+    assert!(std::thread::scope(|scope| scope.spawn(run).join()).is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_send_whose_retry_fails_must_be_told_again() {
+    let engine = Engine::start(registry());
+    close(&engine, true).await;
+    pay(&engine, "payer", "deposit", "shop", 1).await;
+    pass(1).await;
+    engine.get::<Account>("payer").destroy().await.unwrap();
+    assert_eq!(
+        sends(&engine, SendStatus::Failed, Some(SendsChange::Retry))
+            .await
+            .len(),
+        1
+    );
+    pass(1).await;
+    assert_eq!(failed_after_a_month(&engine).await.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_schedule_is_listed_until_a_retry_runs_it_with_its_key_and_no_hook_gets_it() {
+    let engine = Engine::start(registry());
+    let shop = engine.get::<Account>("shop");
+    close(&engine, true).await;
+    shop.set_alarm(false, false).await.unwrap();
+    pass(2).await;
+    assert_eq!(failed_after_a_month(&engine).await, ["default/account/shop"]);
+    for is_closed in [true, false] {
+        close(&engine, is_closed).await;
+        let retried = sends(&engine, SendStatus::Failed, Some(SendsChange::Retry)).await;
+        assert_eq!((retried.len(), &*retried[0].action), (1, "ring"));
+        assert!(retried[0].message.starts_with("it was a schedule"));
+        pass(1).await;
+        engine.restart(registry()).await;
+    }
+    assert_eq!(
+        (shop.get().await.unwrap(), failed(&engine).await),
+        ((1, vec![]), vec![])
+    );
+    let keys = RUNG.take();
+    assert_eq!(keys, [keys[0]; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_schedule_is_not_kept_if_it_refuses_or_repeats_and_expires_with_its_actor() {
+    let engine = Engine::start(registry());
+    let shop = engine.get::<Account>("shop");
+    close(&engine, true).await;
+    for (is_refusal, repeats, has_newest_layout, listed) in [
+        (true, false, true, 0),
+        (false, false, false, 0),
+        (false, true, true, 0),
+        (false, false, true, 1),
+    ] {
+        engine.set_newest_layout(has_newest_layout);
+        shop.set_alarm(is_refusal, repeats).await.unwrap();
+        pass(2).await;
+        assert!(!RUNG.take().is_empty());
+        assert_eq!(failed(&engine).await.len(), listed);
+    }
+    shop.destroy().await.unwrap();
+    assert_eq!(failed_after_a_month(&engine).await, [""; 0]);
+}

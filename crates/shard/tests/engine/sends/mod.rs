@@ -17,6 +17,11 @@ use clinch_types::sends::{SendStatus, SendsChange, SendsPage, SendsQuery, Undeli
 use clinch_types::{ActorId, CallOp};
 use serde::{Deserialize, Serialize};
 
+thread_local! {
+    /// The request id of each attempt of `ring`.
+    static RUNG: std::cell::RefCell<Vec<clinch_types::RequestId>> = std::cell::RefCell::default();
+}
+
 /// While it is set, the account `sick` cannot wake.
 #[derive(Clone, Default)]
 struct Outage(Arc<AtomicBool>);
@@ -45,10 +50,11 @@ impl Account {
         c.get::<Self>("heir").deposit(Vec::new()).send()
     }
 
-    /// Only the account `careful` takes its money back.
+    /// Only the account `careful` takes its money back. The hook of `deaf` fails.
     #[hook]
     fn on_send_failed(&mut self, c: &Ctx<Self>, send: FailedSend) -> Result<()> {
         let ((name, key), (route,)) = (send.target_key().unwrap(), send.args::<(Vec<String>,)>()?);
+        check(c.key().to_string() != "deaf")?;
         self.heard.push(format!(
             "{name} {key} {} {route:?} {} {}",
             send.action(),
@@ -120,6 +126,27 @@ impl Account {
     #[action]
     fn later(&mut self, c: &Ctx<Self>, route: Vec<String>) -> Result<()> {
         c.me().deposit(route).after(Duration::from_secs(1)).map(drop)
+    }
+
+    /// Schedules a `ring`, which refuses, or panics while the account is closed.
+    #[action]
+    fn set_alarm(&mut self, c: &Ctx<Self>, is_refusal: bool, repeats: bool) -> Result<()> {
+        let (ring, delay) = (c.me().ring(is_refusal), Duration::from_secs(1));
+        if repeats {
+            ring.every("alarm", delay)
+        } else {
+            ring.after(delay)
+        }
+        .map(drop)
+    }
+
+    #[action(internal)]
+    fn ring(&mut self, c: &Ctx<Self>, is_refusal: bool) -> Result<()> {
+        RUNG.with_borrow_mut(|keys| keys.push(c.request_id()));
+        check(!is_refusal)?;
+        assert!(!self.is_closed, "a bug");
+        self.balance += 1;
+        Ok(())
     }
 
     #[action]
