@@ -1,8 +1,8 @@
 //! Mirrors every change of an actor's state to an external SQL database, in order and once.
 //!
-//! The change and a message in the actor's own queue are one commit. A loop that runs concurrently with the actions
-//! writes each message to the database and then acknowledges it. If the loop fails in between, it receives the message
-//! again, and the database ignores it because of its number.
+//! The change and a send to the queue of an exporter are one commit. The exporter writes each message to the database and then
+//! acknowledges it. If it fails in between, it receives the message again, and the database ignores it because of its number.
+//! A queue of the account itself would be deleted with the account. The send and the exporter outlive it.
 
 use std::time::Duration;
 
@@ -27,12 +27,35 @@ struct Row {
 
 #[clinch::actor(name = "account")]
 impl Account {
-    /// Runs inside the turn that changes the state, so the message is committed together with the change.
+    /// Runs inside the turn that changes the state, so the send is committed together with the change.
     #[hook]
     fn on_state_change(&self, c: &Ctx<Self>) -> Result<()> {
-        c.queue("mirror").push(&Row {
+        let row = Row {
             balance: self.balance,
-        })
+        };
+        c.get::<Exporter>(c.key()).queue("mirror").push(row).send()
+    }
+
+    #[action]
+    fn deposit(&mut self, amount: i64) -> Result<i64> {
+        if amount <= 0 {
+            return Err(Error::user("bad_amount", "the amount must be greater than 0"));
+        }
+        self.balance += amount;
+        Ok(self.balance)
+    }
+}
+
+/// Writes the rows of the account with the same key.
+#[derive(Default, Serialize, Deserialize)]
+struct Exporter;
+
+#[clinch::actor(name = "exporter")]
+impl Exporter {
+    /// Only actors may push.
+    #[hook]
+    fn can_publish(&self, _queue: &str) -> bool {
+        false
     }
 
     #[hook]
@@ -58,25 +81,15 @@ impl Account {
         }
         Ok(())
     }
-
-    #[action]
-    fn deposit(&mut self, amount: i64) -> Result<i64> {
-        if amount <= 0 {
-            return Err(Error::user("bad_amount", "the amount must be greater than 0"));
-        }
-        self.balance += amount;
-        Ok(self.balance)
-    }
 }
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let file = tempfile::NamedTempFile::new()?;
     let connection = Connection::open(file.path())?;
-    connection
-        .execute_batch("CREATE TABLE account (name TEXT PRIMARY KEY, balance INTEGER, version INTEGER)")?;
     let registry = Registry::new()
         .actor::<Account>()
+        .actor::<Exporter>()
         .data(Database(Mutex::new(connection)));
     let node = registry.start_local().await?;
     for name in ["ada", "bob"] {
@@ -85,9 +98,12 @@ async fn main() -> anyhow::Result<()> {
             account.deposit(amount).await?;
         }
         account.deposit(-5).await.unwrap_err();
+        account.destroy().await?;
     }
     // Other programs can read the mirror over their own connection, without calling the actors.
     let reader = Connection::open(file.path())?;
+    // Until now each write has failed, as in an outage. The accounts are gone, and their changes still arrive.
+    reader.execute_batch("CREATE TABLE account (name TEXT PRIMARY KEY, balance INTEGER, version INTEGER)")?;
     let sum = || {
         reader.query_row("SELECT coalesce(sum(balance), 0) FROM account", [], |row| {
             row.get::<_, i64>(0)
