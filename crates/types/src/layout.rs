@@ -9,4 +9,9 @@ pub const LAYOUT_OLDEST: u8 = 9;
 pub const LAYOUT_NEWEST: u8 = 10;
 
 /// The features that are off until a cluster has [`LAYOUT_NEWEST`], in words for operators.
-pub const OFF_BEFORE_NEWEST: &[&str] = &[];
+pub const OFF_BEFORE_NEWEST: &[&str] = &[
+    "keys of steps from all their inputs",
+    "refusal of used ids of runs",
+    "listing of failed schedules",
+    "expiry of failed sends",
+];
