@@ -177,7 +177,7 @@ pub type Answer = Result<Vec<u8>, ActorError>;
 /// What the node of a runner does with the record of a key. The number is random, and names one attempt.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Step {
-    /// Changes nothing.
+    /// Changes nothing. From layout 10, a workflow also asks this of a Rust actor.
     Look,
     /// Records that this attempt begins, unless there is a record.
     Begin(u64),

@@ -19,6 +19,7 @@ use super::effects::EFFECTS_MAX;
 use crate::database::{PageStore, PagesOut};
 use crate::trace::TurnSpans;
 use crate::trouble::{Awaited, Troubles};
+use crate::workflow::answers::StepCalls;
 use crate::{
     ActionKind, ActorMeta, BoxFuture, Caller, ConnOp, ConnSeat, Effects, Error, EventOut, FireInfo, Life,
     QueueOp, Visit,
@@ -150,6 +151,10 @@ pub trait Host: Send + Sync + 'static {
     fn has_newest_layout(&self) -> bool {
         true
     }
+    /// When the cluster was resumed after its restore, or else 0.
+    fn resumed(&self) -> WallMs {
+        WallMs(0)
+    }
     /// The pages of SQL databases, if the node stores any.
     fn pages(&self) -> Option<&dyn PageStore> {
         None
@@ -274,8 +279,8 @@ struct Ledger {
     is_sent: bool,
     /// Its calls and updates that may have taken effect, and would do so again in a second run.
     lasting: u32,
-    /// The number of the attempt, if the turn is that of a workflow's step.
-    attempt: Option<u64>,
+    /// The number of the attempt and the calls of its step, if the turn is that of a workflow's step.
+    attempt: Option<(u64, Arc<StepCalls>)>,
     causes: Option<Box<Causes>>,
     awaited: Option<Box<Awaited>>,
 }
@@ -415,7 +420,7 @@ impl Turn {
     }
 
     /// A turn for the same background work, for an attempt of the step with this request id.
-    pub(crate) fn for_step(&self, request: RequestId, attempt: u64) -> Arc<Self> {
+    pub(crate) fn for_step(&self, request: RequestId, attempt: u64, calls: Arc<StepCalls>) -> Arc<Self> {
         let turn = Self::new(TurnInit {
             actor: self.actor.clone(),
             what: self.what,
@@ -430,13 +435,21 @@ impl Turn {
             life: self.life.clone(),
             fire: None,
         });
-        turn.ledger.lock().attempt = Some(attempt);
+        turn.ledger.lock().attempt = Some((attempt, calls));
         turn.spans.continue_from(&self.spans);
         turn
     }
 
     pub(crate) fn attempt_of_step(&self) -> Option<u64> {
-        self.ledger.lock().attempt
+        self.ledger.lock().attempt.as_ref().map(|(number, _)| *number)
+    }
+
+    pub(crate) fn calls_of_step(&self) -> Option<Arc<StepCalls>> {
+        self.ledger
+            .lock()
+            .attempt
+            .as_ref()
+            .map(|(_, calls)| calls.clone())
     }
 
     /// Notes that the turn belongs to a send.

@@ -670,7 +670,14 @@ impl<R> Call<R> {
         {
             return caller.call_plain(call, timeout);
         }
-        self.start(|caller, call| caller.call(call))
+        let of_step = match &self.route {
+            Route::Turn(turn) | Route::Me(turn) => turn.calls_of_step(),
+            Route::Outside(_) => None,
+        };
+        self.start(|caller, call| match of_step {
+            Some(calls) => calls.call(call, |call| caller.call(call)),
+            None => caller.call(call),
+        })
     }
 
     /// Performs a raw request, with its body if that is streamed.

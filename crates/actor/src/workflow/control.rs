@@ -9,6 +9,7 @@ use std::time::Duration;
 use clinch_types::{Trailing, WallMs};
 use serde::{Deserialize, Serialize};
 
+use super::answers::Answers;
 use super::operations::bounded;
 use super::records::{self, Failure, Head, History, Kind, Phase, Progress};
 use super::resume::FailedRun;
@@ -186,24 +187,30 @@ pub(super) fn start(turn: &Arc<Turn>, name: &str, arguments: Vec<u8>, is_again: 
     Ok(run)
 }
 
-/// Ends the pauses between the attempts of steps. Returns whether there were any.
-fn end_pauses(turn: &Arc<Turn>, name: &str) -> Result<bool, Error> {
-    let mut has_paused = false;
+/// Ends the pauses between the attempts of steps, and lets a step make the call that has parked it. Returns whether there was any.
+fn release_steps(turn: &Arc<Turn>, name: &str) -> Result<bool, Error> {
+    let mut has_any = false;
     for (path, record) in History::read(turn, name)?.iter() {
-        if matches!(record.kind, Kind::Step | Kind::Undo)
-            && record.progress == Progress::Unfinished
-            && record.until.is_some_and(|until| until > turn.now)
+        if !matches!(record.kind, Kind::Step | Kind::Undo) || record.progress != Progress::Unfinished {
+            continue;
+        }
+        let mut record = record.clone();
+        let has_paused = record.until.take_if(|until| *until > turn.now).is_some();
+        if record
+            .answers
+            .0
+            .as_deref_mut()
+            .is_some_and(Answers::accept_repeats)
+            || has_paused
         {
-            let mut record = record.clone();
-            record.until = None;
             turn.record(Effect::Kv(
                 records::record_key(name, path),
                 Some(records::encode(&record)?),
             ))?;
-            has_paused = true;
+            has_any = true;
         }
     }
-    Ok(has_paused)
+    Ok(has_any)
 }
 
 /// Opens the failed operations of a run again.
@@ -261,7 +268,7 @@ fn change(turn: &Arc<Turn>, name: &str, command: &Command) -> Result<bool, Error
         | (Command::Cancel, Phase::Undoing(_))
         | (Command::Start(_) | Command::Plan, _) => return Ok(false),
         (Command::Wake, _) => {}
-        (Command::Retry | Command::Resume, _) if end_pauses(turn, name)? || head.parked.is_some() => {}
+        (Command::Retry | Command::Resume, _) if release_steps(turn, name)? || head.parked.is_some() => {}
         (Command::Retry | Command::Resume, _) => return Ok(false),
         (Command::Cancel, Phase::Running) => head.phase = Phase::Undoing(Failure::cancelled(name)),
         (Command::Discard, _) => head.discard(name),

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use clinch_types::{Reaction, WallMs, code, group, planted};
 
-use super::Workflow;
 use super::control::{self, BUSY_AHEAD, PARKED_AHEAD};
 use super::operations::bounded;
 use super::records::{self, Failure, Head, History, Phase, Record};
 use super::replay::{Execution, Output};
 use super::run::{Change, Receipt, Run, Wait};
 use super::runs::Slot;
+use super::{Workflow, answers};
 use crate::context::ctx::downcast;
 use crate::context::turn::Effect;
 use crate::trouble;
@@ -59,6 +59,8 @@ struct Driver {
     waits: Vec<Wait>,
     /// When the run's schedule is due.
     due: Option<WallMs>,
+    /// The execution whose unfinished steps may have answers to store, with its head.
+    last: Option<(Arc<Run>, Head)>,
 }
 
 /// Drives the run of this workflow until it is finished or parked, or its actor stops.
@@ -74,6 +76,7 @@ pub(super) async fn drive(turn: Arc<Turn>, workflow: Workflow, hold: LifeTask) {
         hold: Some(hold),
         waits: Vec::new(),
         due: None,
+        last: None,
     };
     tokio::select! {
         biased;
@@ -94,6 +97,7 @@ pub(super) async fn drive(turn: Arc<Turn>, workflow: Workflow, hold: LifeTask) {
         if driver.turn.commit_without_state(plan).await.is_ok() {
             unplanned.fetch_sub(1, Ordering::AcqRel);
         }
+        driver.store_answers().await;
     }
 }
 
@@ -116,6 +120,14 @@ impl Driver {
                 return;
             }
         }
+    }
+
+    async fn store_answers(&mut self) {
+        if let Some((run, head)) = &self.last {
+            // After an error, as on a full disk, the actors still know these calls for a day.
+            drop(answers::store_interrupted(&self.turn, run, head).await);
+        }
+        self.last = None;
     }
 
     /// Whether the run could continue now. A message may have come while the actor began to fall asleep.
@@ -156,9 +168,11 @@ impl Driver {
         let arguments = arguments.unwrap_or_default();
         let run = Run::new(&self.workflow, &head, &arguments, history);
         *self.slot.run.lock() = Arc::downgrade(&run);
+        self.last = Some((run.clone(), head.clone()));
         let mut execution = Execution::new(run);
         let ended = self.finish(&mut execution, head.clone(), &arguments).await;
         drop(execution);
+        self.store_answers().await;
         let Err(Halt::Parked(why)) = ended else {
             return ended.map(|()| false);
         };

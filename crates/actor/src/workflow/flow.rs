@@ -311,11 +311,11 @@ impl<A: Actor> Step<A> {
     fn begin(attempt: Attempt) -> (Self, CodeSpan) {
         let salt = attempt.run.state().salt_at(&attempt.path);
         let session = SessionId(salt.key(&attempt.turn.actor, &attempt.path));
-        let context = Ctx::new(
-            attempt
-                .turn
-                .for_step(RequestId { session, seq: 1 }, attempt.number),
-        );
+        let context = Ctx::new(attempt.turn.for_step(
+            RequestId { session, seq: 1 },
+            attempt.number,
+            attempt.calls.clone(),
+        ));
         if salt.is_cause {
             context.turn().use_stable_keys();
         }

@@ -157,7 +157,7 @@ impl<R> FlowHandle<R> {
 
     /// Continues a run that has failed at its failed step, which keeps its key and gets its attempts again. Finished steps do not run
     /// again. For an unfinished run it is the same as [`FlowHandle::retry`]. Returns `false` if there is nothing to continue.
-    /// From 24 hours after the step's first attempt, its calls of actors take effect again, and a workflow that it starts begins a new run.
+    /// The step repeats no write that was answered. One without an answer parks the run after 24 hours, until it is resumed again.
     ///
     /// The call fails with `workflow.cannot_resume` if steps of `on_failure` have run, if the run has not ended with a failed operation,
     /// or if the code no longer fits its records.

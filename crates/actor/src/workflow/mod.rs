@@ -5,6 +5,7 @@
 //! Invariant: nothing new starts before the replay has asked for every record.
 //! Not here: waking actors, and the mark by which the next owner wakes one (`clinch-shard`).
 
+pub(crate) mod answers;
 mod branches;
 pub(crate) mod call_keys;
 pub(crate) mod control;

@@ -13,6 +13,7 @@ use futures_util::FutureExt as _;
 use serde::de::DeserializeOwned;
 
 use super::GROUP;
+use super::answers::StepCalls;
 use super::branches::win;
 use super::records::{Failure, Kind, Progress, shown};
 use super::replay::panic_text;
@@ -53,6 +54,7 @@ pub(super) struct Attempt {
     pub(super) scope: Arc<Scope>,
     pub(super) path: String,
     pub(super) number: u64,
+    pub(super) calls: Arc<StepCalls>,
 }
 
 /// The code of a step. Its output is the encoded result; the inner error says that there is one, but it cannot be recorded.
@@ -99,6 +101,7 @@ impl Operation {
 
     /// Tries a step until it has succeeded or failed for good.
     pub(super) async fn step(&mut self, policy: Policy, mut work: StepFn<'_>) {
+        let mut calls = None;
         while !self.is_finished() {
             let turn = self.live().await;
             self.is_new = false;
@@ -108,17 +111,16 @@ impl Operation {
             self.store_salt().await;
             // Another branch may have parked the run meanwhile.
             self.live().await;
+            let calls = calls.get_or_insert_with(|| self.follow_calls(&turn));
             self.record.count += 1;
             self.record.until = None;
-            let (error, may_repeat) = match self.attempt(&turn, policy.timeout, &mut work).await {
-                Ok(encoded) => match encoded.and_then(|value| bounded(result_of(&self.path), value)) {
-                    Ok(value) => {
-                        self.record.value = Some(value);
-                        self.finish(Progress::Done, &turn);
-                        return self.commit(self.change()).await;
-                    }
-                    Err(error) => (error, false),
-                },
+            let (error, may_repeat) = match self.attempt(&turn, calls, policy.timeout, &mut work).await {
+                Ok(Ok(value)) => {
+                    (self.record.value, self.record.answers.0) = (Some(value), None);
+                    self.finish(Progress::Done, &turn);
+                    return self.commit(self.change()).await;
+                }
+                Ok(Err(error)) => (error, false),
                 Err(error) if error.delays_work() && !error.is(group::GUARD, code::REQUEST_TIMEOUT) => {
                     self.record.version = self.record.version.saturating_add(1);
                     (error, true)
@@ -150,8 +152,9 @@ impl Operation {
     }
 
     async fn attempt(
-        &self,
+        &mut self,
         turn: &Arc<Turn>,
+        calls: &Arc<StepCalls>,
         timeout: Option<Duration>,
         work: &mut StepFn<'_>,
     ) -> Result<Result<Vec<u8>, Error>, Error> {
@@ -161,7 +164,9 @@ impl Operation {
             scope: self.scope.clone(),
             path: self.path.clone(),
             number: self.record.count,
+            calls: calls.clone(),
         };
+        calls.begin_attempt();
         self.run
             .state()
             .running
@@ -175,6 +180,13 @@ impl Operation {
                 )))
             })
         });
+        let work = async {
+            tokio::select! {
+                biased;
+                outcome = work => outcome,
+                never = self.store_answers(calls) => never,
+            }
+        };
         let outcome = match timeout {
             None => work.await,
             Some(limit) => tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
@@ -186,6 +198,10 @@ impl Operation {
                 Err(Error::new(GROUP, "step_timed_out", message))
             }),
         };
+        let outcome = outcome.map(|encoded| bounded(result_of(&self.path), encoded?));
+        if !matches!(outcome, Ok(Ok(_))) {
+            calls.end_attempt(&mut self.record).await;
+        }
         self.run.state().running.remove(&self.path);
         outcome
     }

@@ -17,6 +17,7 @@ use bincode::{Decode, Encode};
 use bytes::Bytes;
 use clinch_types::{ActorError, Trailing, WallMs, codec, hash_128};
 
+use super::answers::Answers;
 use super::{GROUP, WORKFLOW_KEYS};
 use crate::cbor::with_sorted_maps;
 use crate::context::kv::after_prefix;
@@ -208,6 +209,8 @@ pub(super) struct Record {
     /// The cause of the message that it has taken, or that its last round has passed on, and the first position that sees it.
     /// For a step, or an update that is still to run: its salt, and 1 if that is a cause.
     pub(super) cause: Trailing<(u128, u64)>,
+    /// Only after a salt, and from layout 10: the calls of a step that has not succeeded.
+    pub(super) answers: Trailing<Box<Answers>>,
 }
 
 /// The records of one run by their paths, and their size.

@@ -6,12 +6,12 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use clinch_types::WallMs;
 use serde::Serialize;
 
 use super::Workflow;
+use super::answers::CALLS_KEPT;
 use super::deadline::is_deadline;
 use super::records::{self, Head, History, Kind, Progress, Record, around, shown};
 use super::replay::{Execution, Output};
@@ -23,8 +23,6 @@ use crate::{Error, Kv, Turn};
 const REPLAYED_MAX: usize = 480_000;
 /// Names in each list of a [`Plan`].
 const NAMES_MAX: usize = 100;
-/// How long an actor remembers the calls of a step.
-const CALLS_KEPT: Duration = Duration::from_secs(24 * 3600);
 
 const UNDONE: &str = "its steps of `on_failure` have run";
 const FOLLOWED: &str =
@@ -58,7 +56,8 @@ pub(super) struct Plan {
     is_undecided: bool,
     /// The failed operations at which it continues.
     failed: Vec<String>,
-    /// Whether a step that it continues with has begun so long ago that its calls of actors take effect again.
+    /// Whether a step that it continues with has begun so long ago that its calls of actors take effect again. From layout 10 it has
+    /// their answers, or parks the run.
     may_repeat_calls: bool,
     /// The steps, updates and finished rounds that a new run repeats, and the number of those that are not named.
     repeated: Vec<String>,
@@ -74,6 +73,7 @@ pub(super) struct FailedRun<'a> {
     history: History,
     arguments: Vec<u8>,
     now: WallMs,
+    has_newest_layout: bool,
 }
 
 fn has_expired(record: &Record) -> bool {
@@ -89,6 +89,7 @@ impl<'a> FailedRun<'a> {
             history: History::read(turn, &workflow.run)?,
             arguments: arguments.unwrap_or_default().into(),
             now: turn.now,
+            has_newest_layout: turn.host.has_newest_layout(),
         })
     }
 
@@ -119,7 +120,7 @@ impl<'a> FailedRun<'a> {
                 && runs_again(path, record)
         });
         Plan {
-            may_repeat_calls,
+            may_repeat_calls: may_repeat_calls && !self.has_newest_layout,
             began_ms: self.head.began.0,
             failed: failed.map(|path| shown(path)).collect(),
             is_undecided: opened.as_ref().is_err_and(|obstacle| obstacle.is_undecided),

@@ -15,6 +15,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 
 use super::Workflow;
+use super::answers::StepCalls;
 use super::keys::{Branches, Rule, Salt};
 use super::operations::{Inbox, Policy, StepFn};
 use super::records::{Head, History, INSIDE, Kind, Progress, Record, UNDO, shortened, shown};
@@ -102,6 +103,8 @@ pub(super) struct State {
     pub(super) changes: VecDeque<(Change, Receipt)>,
     /// Steps whose code runs.
     pub(super) running: BTreeMap<String, Record>,
+    /// The calls of the steps that have had an attempt, until their end is committed.
+    pub(super) calls: BTreeMap<String, Arc<StepCalls>>,
     pub(super) waits: BTreeMap<String, Wait>,
     pub(super) undos: Vec<Undo>,
     pub(super) parked: Option<String>,
@@ -191,6 +194,7 @@ impl Run {
             held: BTreeMap::new(),
             changes: VecDeque::new(),
             running: BTreeMap::new(),
+            calls: BTreeMap::new(),
             waits: BTreeMap::new(),
             undos: Vec::new(),
             parked: None,
@@ -353,6 +357,7 @@ impl Record {
             value: None,
             error: None,
             cause: Trailing(None),
+            answers: Trailing(None),
         }
     }
 }

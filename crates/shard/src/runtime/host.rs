@@ -160,6 +160,10 @@ impl Host for ShardHost {
         (self.context.has_newest_layout)()
     }
 
+    fn resumed(&self) -> WallMs {
+        (self.context.resumed)().unwrap_or_else(|| self.now())
+    }
+
     fn random_u128(&self) -> u128 {
         self.context.rng.u128()
     }

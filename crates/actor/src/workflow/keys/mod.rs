@@ -178,8 +178,9 @@ impl State {
         if let Rule::Guesses(guesses) = &mut self.rule {
             guesses.failed_loops.retain(|path| !path.starts_with(prefix));
         }
-        self.unrecorded
-            .retain(|path, _| !path.trim_start_matches(UNDO).starts_with(prefix));
+        let stays = |path: &str| !path.trim_start_matches(UNDO).starts_with(prefix);
+        self.unrecorded.retain(|path, _| stays(path));
+        self.calls.retain(|path, _| stays(path));
     }
 
     /// The scopes for the branches of a join or a race.
@@ -324,6 +325,9 @@ impl State {
                 Rule::Inputs(inputs) => inputs.note(&path, Some(&record)),
                 Rule::Guesses(_) if record.brought().is_some() => self.next_position = after_causes,
                 Rule::Guesses(_) => {}
+            }
+            if record.progress != Progress::Unfinished {
+                self.calls.remove(&path);
             }
             self.unrecorded.remove(&path);
             self.history.insert(path, record, len);

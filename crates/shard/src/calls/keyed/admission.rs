@@ -188,12 +188,7 @@ impl Keys<'_> {
                 Some(call)
             }
             (Kind::Lossy, _) if what == Idempotency::First => {
-                // Answers in memory have no fingerprint, so each action gets its own request id.
-                let session = SessionId(hash_128(&[
-                    &request.session.0.to_be_bytes(),
-                    &fingerprint.to_be_bytes(),
-                ]));
-                self.run_as((RequestId { session, ..request }, 0), call)
+                self.run_as((in_memory(request, fingerprint), 0), call)
             }
             _ => {
                 let (Place { namespace, actor, .. }, admitted) = (place, self.context.clock.wall());
@@ -235,7 +230,7 @@ impl Keys<'_> {
         })
     }
 
-    /// Reads or changes a record for the node of a runner.
+    /// Reads or changes a record for the node of a runner. A workflow may read that of any actor, to learn whether its call has written.
     fn step(
         &mut self,
         key: &CallKey,
@@ -248,7 +243,9 @@ impl Keys<'_> {
             Target::Id(id) => *id,
             Target::Key { .. } => ActorId::default(),
         };
-        let Some(place) = place.filter(|place| place.kind == Kind::Hosted) else {
+        let Some(place) =
+            place.filter(|place| place.kind == Kind::Hosted || step == Step::Look && !key.is_http)
+        else {
             let message = format!("there is no TypeScript actor {actor}");
             return Ok(Err(ActorError::new(group::ACTOR, code::NOT_FOUND, message).into()));
         };
@@ -267,7 +264,8 @@ impl Keys<'_> {
                     version: Version::default(),
                     created: false,
                 },
-                None,
+                (place.kind == Kind::Lossy && self.calls.knows((in_memory(place.request, fingerprint), 0)))
+                    .then_some(Progress::Begun(1)),
             ),
             Err(error) => return Ok(Err(error)),
         };
@@ -391,6 +389,15 @@ impl Keys<'_> {
         self.commit.answer_after(self.commit.horizon(), call, result);
         None
     }
+}
+
+/// Answers in memory have no fingerprint, so each action gets its own request id.
+fn in_memory(request: RequestId, fingerprint: u128) -> RequestId {
+    let session = SessionId(hash_128(&[
+        &request.session.0.to_be_bytes(),
+        &fingerprint.to_be_bytes(),
+    ]));
+    RequestId { session, ..request }
 }
 
 fn replayed(meta: CallMeta, answer: Answer) -> Result<CallReply, CallError> {

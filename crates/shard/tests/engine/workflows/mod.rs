@@ -5,6 +5,7 @@ mod frozen_keys;
 mod full_disk;
 mod inputs;
 mod keys;
+mod late_steps;
 mod operations;
 mod orders;
 mod programs;
@@ -95,7 +96,15 @@ fn code_of<T: std::fmt::Debug>(result: Result<T>) -> String {
 #[cfg(all(feature = "planted", debug_assertions))]
 #[test]
 fn planted_bugs_of_workflows_are_found() {
-    let tests: [(&str, fn()); 6] = [
+    let tests: [(&str, fn()); 8] = [
+        (
+            "step-forgets-answers",
+            late_steps::failed_step_that_is_continued_after_a_week_repeats_no_answered_write,
+        ),
+        (
+            "forgotten-call-repeats",
+            late_steps::step_without_an_answer_parks_only_after_a_day_and_until_it_is_retried,
+        ),
         (
             "key-ignores-updates",
             inputs::key_of_a_step_returns_after_a_restore_only_with_the_same_inputs,

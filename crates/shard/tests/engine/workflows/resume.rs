@@ -281,13 +281,16 @@ async fn resume_refuses_a_run_that_was_undone_and_retry_starts_a_new_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn plan_warns_once_the_calls_of_the_failed_step_are_forgotten() {
+async fn plan_at_layout_9_warns_once_the_calls_of_the_failed_step_are_forgotten() {
     let (engine, payer) = start(&["inner"]);
+    engine.set_newest_layout(false);
     payer.timed(false).await.unwrap_err();
     for (hours, is_late) in [(23, false), (2, true)] {
         sleep(hours * HOUR).await;
         assert_eq!(plan(&engine, &payer, "timed").await["mayRepeatCalls"], is_late);
     }
+    engine.set_newest_layout(true);
+    assert_eq!(plan(&engine, &payer, "timed").await["mayRepeatCalls"], false);
 }
 
 #[tokio::test(start_paused = true)]
