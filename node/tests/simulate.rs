@@ -1,5 +1,8 @@
 //! Simulated clusters like those of users: with their own actors, virtual time and manual faults.
 
+#[path = "simulate/slow_actions.rs"]
+mod slow_actions;
+
 use std::time::Duration;
 
 use anyhow::Context as _;

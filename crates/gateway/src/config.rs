@@ -24,7 +24,7 @@ pub struct GatewayConfig {
     pub header_read_timeout_ms: u64,
     /// Timeout for the body of a request; for each piece of a streamed one. Default: 30,000.
     pub body_read_timeout_ms: u64,
-    /// How long pending requests may take once the gateway stops. Default: 10,000.
+    /// How long pending requests may take once the gateway stops. Default: 35,000, for actions of 30 s.
     pub drain_timeout_ms: u64,
     /// Limit of open connections. Beyond it a new connection replaces the one that is idle for longest, and for at
     /// least a second. If there is none, the new one is answered 503 and closed, unless it asks for `/health` or
@@ -78,7 +78,7 @@ impl Default for GatewayConfig {
             call_timeout_ms: 75_000,
             header_read_timeout_ms: 75_000,
             body_read_timeout_ms: 30_000,
-            drain_timeout_ms: 10_000,
+            drain_timeout_ms: 35_000,
             max_connections: 10_000,
             max_in_flight: 8_192,
             max_sockets: 10_000,

@@ -3,6 +3,7 @@
 //! Invariant: a turn that calls no actor pays nothing for this.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use clinch_types::{CallOp, Target, hosted};
 
@@ -51,16 +52,40 @@ impl Awaited {
             CallOp::Push { queue, .. } => queue,
             _ => "a request",
         };
-        match &call.target {
-            Target::Id(id) => format!("`{action}` of {id}"),
+        format!("`{action}{OF}{}", Shown(&call.target))
+    }
+}
+
+/// Separates the action from the actor in the name of a call.
+const OF: &str = "` of ";
+
+struct Shown<'a>(&'a Target);
+
+impl fmt::Display for Shown<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Target::Id(id) => write!(f, "{id}"),
             Target::Key {
                 namespace, name, key, ..
-            } => format!("`{action}` of {namespace}/{}/{key}", hosted::shown_name(name)),
+            } => write!(f, "{namespace}/{}/{key}", hosted::shown_name(name)),
         }
     }
 }
 
 impl Turn {
+    /// The name of an actor, as [`Turn::awaits`] passes it.
+    pub fn name_of(target: &Target) -> String {
+        Shown(target).to_string()
+    }
+
+    /// Whether the turn waits for a call of an actor whose name passes the test.
+    pub fn awaits(&self, test: impl Fn(&str) -> bool) -> bool {
+        self.awaited(|awaited| {
+            let mut open = awaited.iter().flat_map(|awaited| awaited.open.values());
+            open.any(|call| call.split_once(OF).is_some_and(|(_, actor)| test(actor)))
+        })
+    }
+
     /// Waits for the answer to a call with this [name](Awaited::name_of).
     pub(crate) async fn awaiting<T>(
         &self,

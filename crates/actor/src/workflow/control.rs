@@ -31,7 +31,7 @@ pub(crate) const RUNS: &str = "$workflowRuns";
 pub(super) const BUSY_AHEAD: Duration = Duration::from_secs(60);
 /// How far ahead the schedule of a parked run is. New code comes with a new owner, which does not wait for it.
 pub(super) const PARKED_AHEAD: Duration = Duration::from_secs(3600);
-/// How long one call waits for a result. A shard is handed over only when its calls end within half a second.
+/// How long one call waits for a result. A longer one would count as slow, and wait for each planned change.
 const RESULT_WAIT: Duration = Duration::from_millis(400);
 
 /// The numbers after a cause that count as its later runs.

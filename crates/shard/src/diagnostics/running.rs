@@ -45,16 +45,23 @@ impl std::fmt::Debug for RunningTurns {
     }
 }
 
+/// The runners know more about the calls of TypeScript actors.
+fn is_reported(turn: &Turn) -> bool {
+    !turn.actor.name.starts_with(hosted::PREFIX)
+}
+
 impl RunningTurns {
     pub(crate) fn began(&mut self, number: u64, turn: &Arc<Turn>) {
-        // The runners know more about the calls of TypeScript actors.
-        if !turn.actor.name.starts_with(hosted::PREFIX) {
-            self.turns.insert(number, (turn.clone(), None));
-        }
+        self.turns.insert(number, (turn.clone(), None));
     }
 
-    pub(crate) fn ended(&mut self, number: u64) {
-        self.turns.remove(&number);
+    pub(crate) fn ended(&mut self, number: u64) -> Option<Arc<Turn>> {
+        self.turns.remove(&number).map(|(turn, _)| turn)
+    }
+
+    /// The oldest is first.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Turn>> {
+        self.turns.values().map(|(turn, _)| turn)
     }
 
     /// Reports the turns that are stuck, once a second.
@@ -63,7 +70,7 @@ impl RunningTurns {
             return;
         }
         self.checked = Some(now);
-        let turns = self.turns.values_mut();
+        let turns = self.turns.values_mut().filter(|(turn, _)| is_reported(turn));
         for (turn, stuck) in turns.take_while(|(turn, _)| now - turn.began >= STUCK_AFTER) {
             match stuck {
                 Some(stuck) => stuck.waits_for(turn.waits_for()),
@@ -77,10 +84,9 @@ impl RunningTurns {
 
     /// Warnings about the long turns of an actor. `queued` is the length of its queue.
     pub(crate) fn warnings(&self, id: ActorId, queued: usize, now: Instant) -> Vec<ActorWarning> {
-        let turns = self.turns.values().map(|(turn, _)| turn);
-        let long = turns.take_while(|turn| now - turn.began >= LONG);
+        let long = self.iter().take_while(|turn| now - turn.began >= LONG);
         let warnings = long
-            .filter(|turn| turn.actor.id == id)
+            .filter(|turn| turn.actor.id == id && is_reported(turn))
             .take(WARNINGS_MAX)
             .map(|turn| {
                 let shown = StuckTurn {

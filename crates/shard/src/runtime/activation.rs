@@ -37,6 +37,8 @@ pub(crate) struct PendingCall {
     /// If an earlier attempt may still arrive: the request id that both were sent with.
     pub(crate) unsure: Option<Box<RequestId>>,
     pub(crate) chain: Vec<clinch_types::ActorId>,
+    /// Whether an actor awaits the answer, blocked or not.
+    pub(crate) is_of_actor: bool,
     pub(crate) deadline: Instant,
     /// When the call reached the shard.
     pub(crate) arrived: Instant,
@@ -199,6 +201,18 @@ impl Work {
             | Self::Settle { call, .. } => Some(call),
             Self::Disconnect { call, .. } => call,
             Self::Fire { .. } | Self::Read { .. } | Self::Update { .. } | Self::Sleep | Self::Leave => None,
+        }
+    }
+
+    /// The connection over which it has come.
+    pub(crate) fn conn(&self) -> Option<ConnId> {
+        match self {
+            Self::Message { conn, .. } | Self::Subscribe { conn, .. } | Self::Disconnect { conn, .. } => {
+                Some(*conn)
+            }
+            // It has begun.
+            Self::Settle { .. } => None,
+            work => work.call()?.caller.as_ref()?.client.conn,
         }
     }
 
@@ -477,6 +491,7 @@ impl PendingCall {
             long_dedup: request.dedup.is_long(),
             send: request.id_of_send().map(Box::new),
             unsure: request.id_of_uncertain_retry().map(Box::new),
+            is_of_actor: request.is_awaited_by_actor(),
             chain: std::mem::take(&mut request.chain),
             cause: request.cause.take(),
             deadline,

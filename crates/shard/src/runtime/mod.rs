@@ -15,6 +15,7 @@ pub(crate) mod results;
 pub(crate) mod run;
 pub(crate) mod slices;
 pub(crate) mod slow;
+pub(crate) mod slow_calls;
 pub(crate) mod spawned;
 pub(crate) mod sql_turns;
 pub(crate) mod wakes;

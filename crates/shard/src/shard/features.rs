@@ -92,12 +92,7 @@ impl Shard {
             context: &self.context,
         };
         copies.tick(&mut self.moves);
-        if !was_draining
-            && self.copies.is_draining()
-            && let Err(error) = switching::disconnect(self)
-        {
-            self.commit.unreadable(&error);
-        }
+        switching::follow(self, was_draining);
     }
 
     /// Stores the next records of a copy. `done` gets an answer after their commit. It is dropped if they cannot be stored now.

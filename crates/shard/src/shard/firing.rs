@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::Shard;
 use super::turns::TurnFor;
+use super::wind_down::WindDown;
 use crate::diagnostics::misreads::{Misread, shortened};
 use crate::runtime::wakes::Cause;
 use crate::store::{keys, records};
@@ -41,6 +42,15 @@ fn action_of(actor_type: &dyn ActorType, entry: &ScheduleEntry) -> Result<usize,
     })) {
         Ok(Err(error)) => Err(format!("its arguments do not fit ({})", error.message())),
         Ok(Ok(_)) | Err(_) => Ok(index),
+    }
+}
+
+/// The later ticks that have passed, and will not fire.
+fn missed_ticks(entry: &ScheduleEntry, now: WallMs) -> u64 {
+    match entry.timing {
+        clinch_actor::Timing::Once => 0,
+        _ if entry.missed == MissedTick::FireAll => 0,
+        _ => entry.timing.passed(entry.due, now),
     }
 }
 
@@ -137,41 +147,42 @@ impl Shard {
                 ));
             }
         };
-        let Some(activation) = self.actors.get_mut(&id) else {
+        let Some(activation) = self.actors.get(&id) else {
             return;
         };
-        let actor_type = activation.actor_type.clone();
+        let (actor_type, meta) = (activation.actor_type.clone(), activation.meta.clone());
         let index = match action_of(&*actor_type, &entry) {
             Ok(index) => index,
             Err(cause) => {
                 // The code of an earlier release may have run it, and may come back.
                 let cause = shortened(&cause);
-                report_misfit(&self.context, &activation.meta, &entry.action, &cause);
+                report_misfit(&self.context, &meta, &entry.action, &cause);
                 self.diagnostics
                     .misreads
-                    .schedule_waits(&activation.meta, (schedule, due), &cause);
+                    .schedule_waits(&meta, (schedule, due), &cause);
                 return self.put_off(id, schedule, due);
             }
         };
         self.diagnostics
             .misreads
             .forget(id, Misread::Schedule(schedule, due));
-        let passed = match entry.timing {
-            clinch_actor::Timing::Once => 0,
-            _ if entry.missed == MissedTick::FireAll => 0,
-            _ => entry.timing.passed(due, now),
-        };
+        let what = actor_type.actions()[index].name;
+        if self.slow_calls.is_on()
+            && WindDown(self).holds_firing(&meta, what, Work::Fire { id: schedule, due })
+        {
+            return;
+        }
+        let passed = missed_ticks(&entry, now);
         if entry.missed == MissedTick::Skip && passed > 0 {
             self.schedules
                 .advance(&mut self.commit, id, &entry, RunOutcome::Skipped, now);
             self.actors.changes_beside(&self.commit, id);
             return self.commit.end(id);
         }
-        let what = actor_type.actions()[index].name;
-        if self.outbox.backlogs.delay(&activation.meta, what, None).is_some() {
+        if self.outbox.backlogs.delay(&meta, what, None).is_some() {
             return self.fire_later(id, schedule, due);
         }
-        let Some(state) = activation.state.take() else {
+        let Some(state) = self.actors.get_mut(&id).and_then(|actor| actor.state.take()) else {
             return;
         };
         let began = Instant::now();

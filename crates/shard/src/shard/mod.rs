@@ -31,6 +31,7 @@ mod state;
 mod status;
 mod ticking;
 mod turns;
+pub(crate) mod wind_down;
 mod write_back;
 
 use std::sync::Arc;
@@ -65,6 +66,7 @@ use crate::runtime::actors::Actors;
 use crate::runtime::host::{Internal, ShardHost};
 use crate::runtime::offload::LongActions;
 use crate::runtime::slices::Slices;
+use crate::runtime::slow_calls::SlowCalls;
 use crate::runtime::wakes::Wakes;
 use crate::sends::incoming::IncomingBatches;
 use crate::sends::outbox::Outbox;
@@ -90,6 +92,7 @@ pub struct Shard {
     crashed_turns: CrashedTurns,
     long_actions: LongActions,
     slices: Slices,
+    slow_calls: SlowCalls,
     wakes: Wakes,
     early_sleep: EarlySleep,
     starting: Starting,
@@ -143,6 +146,7 @@ impl Shard {
             crashed_turns: CrashedTurns::default(),
             long_actions: LongActions::default(),
             slices: Slices::default(),
+            slow_calls: SlowCalls::default(),
             wakes: Wakes::default(),
             early_sleep: EarlySleep::default(),
             starting: Starting::default(),
@@ -328,6 +332,10 @@ impl Shard {
         }
         for release in not_done {
             self.turn_away(release, moved());
+        }
+        let held = self.slow_calls.take_held().into_iter();
+        for call in held.filter_map(|(_, work)| work.into_call()) {
+            self.answer(call, Err(moved()));
         }
         for busy in self.actors.take_all().filter_map(|actor| actor.busy) {
             let running = busy.running.and_then(|(_, running, _)| running.into_call());

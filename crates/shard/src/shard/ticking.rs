@@ -3,6 +3,7 @@
 use clinch_types::planted;
 
 use super::Shard;
+use super::wind_down::WindDown;
 use crate::Work;
 use crate::diagnostics::running::Overdue;
 use crate::memory::{AWAKE_MIN, Pressure, Room};
@@ -38,6 +39,7 @@ impl Shard {
         self.connections().tick_conns();
         self.tick_moves();
         self.tick_copies();
+        WindDown(self).tick();
         self.exports.expire();
         self.imports.expire(&mut self.commit, now);
         self.continue_imports();

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::Shard;
 use super::connection_hooks::Admitted;
 use super::launching::Unfinished;
+use super::wind_down::WindDown;
 use crate::crashes::policy::Verdict;
 use crate::diagnostics::turn_log::Begun;
 use crate::runtime::results::{answer_of, explain};
@@ -125,7 +126,13 @@ impl Shard {
         }
     }
 
-    fn start_work(&mut self, id: ActorId, work: Work) {
+    fn start_work(&mut self, id: ActorId, mut work: Work) {
+        if self.slow_calls.is_on() {
+            let Some(passed) = WindDown(self).pass(id, work) else {
+                return;
+            };
+            work = passed;
+        }
         match work {
             Work::Action { call, index, args } => self.start_action(id, call, index, args),
             Work::Resolve { call } => self.resolve(id, call),
@@ -441,15 +448,18 @@ impl Shard {
 
     /// Handles the end of a turn, or of background work, that ran in its own task.
     pub(super) fn ended(&mut self, ended: Ended) {
-        self.clock.read();
+        let now = self.clock.read();
+        if let Ended::Exclusive { number, .. } | Ended::Shared { number, .. } = &ended
+            && let Some(turn) = self.diagnostics.running.ended(*number)
+        {
+            self.slow_calls.ended(&turn, now);
+        }
         let id = match ended {
             Ended::Exclusive { id, number, outcome } => {
-                self.diagnostics.running.ended(number);
                 self.end_exclusive(id, number, outcome, false);
                 id
             }
             Ended::Shared { id, number, outcome } => {
-                self.diagnostics.running.ended(number);
                 self.end_shared(id, number, outcome, false);
                 id
             }

@@ -10,6 +10,7 @@ pub(crate) mod completions;
 pub(crate) mod config;
 pub(crate) mod config_check;
 pub(crate) mod dev;
+mod interrupt;
 mod lost;
 pub(crate) mod namespaces;
 mod namespaces_limit;

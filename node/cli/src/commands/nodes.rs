@@ -7,6 +7,7 @@ use http::Method;
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::interrupt::Interrupter;
 use super::{status, status_notes};
 use crate::exit::{Failure, Outcome};
 use crate::remote::Common;
@@ -60,6 +61,9 @@ pub(crate) struct DrainArgs {
     /// Do not wait until the node has no replicas left
     #[arg(long, conflicts_with = "undo")]
     no_wait: bool,
+    /// Cut off slow actions instead of waiting for them; they run again at the next owner
+    #[arg(long, conflicts_with_all = ["undo", "no_wait"])]
+    interrupt: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -125,6 +129,7 @@ pub(crate) async fn drain(args: &DrainArgs) -> Outcome {
     }
     let client = common.remote.client()?;
     let mut progress = Progress::new(format!("node {node}"), "replicas left");
+    let mut interrupter = Interrupter::new(args.interrupt, &format!("?node={node}"));
     loop {
         let cluster = client.cluster().await?;
         let record = cluster.node(NodeId(*node));
@@ -148,6 +153,7 @@ pub(crate) async fn drain(args: &DrainArgs) -> Outcome {
             return common.print(*node, "drained", &text);
         }
         progress.show(left, &cluster)?;
+        interrupter.repeat(&client).await?;
         tokio::time::sleep(LOOK).await;
     }
 }
@@ -213,6 +219,12 @@ impl Progress {
 /// What a change may be waiting for.
 fn waits_for(cluster: &ClusterStatus) -> String {
     let nodes = || cluster.nodes.iter();
+    if let Some(problem) = nodes()
+        .flat_map(|node| &node.problems)
+        .find(|problem| problem.is_of_change())
+    {
+        return format!(". Now {}", status::cell(problem));
+    }
     let is_down = |node: &&NodeStatus| !node.is_there() && !node.is_removed() && !node.runs;
     let down: Vec<String> = nodes().filter(is_down).map(|node| node.id.to_string()).collect();
     let mut drained = nodes().filter(|node| node.state == SeenState::Draining);

@@ -61,6 +61,9 @@ enum RegionsCommand {
         /// End a switch or an unpinning, and leave the namespace where it is now
         #[arg(long, conflicts_with = "to")]
         cancel: bool,
+        /// Cut off slow actions instead of waiting for them; they run again at the next owner
+        #[arg(long, conflicts_with = "cancel")]
+        interrupt: bool,
         #[command(flatten)]
         args: switch::Args,
     },
@@ -171,8 +174,10 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         RegionsCommand::Switch {
             cancel: true, args, ..
         } => switch::cancel(args).await,
-        RegionsCommand::Switch { to, args, .. } => switch::run(args, to.as_deref()).await,
-        RegionsCommand::Unpin(args) => switch::run(args, None).await,
+        RegionsCommand::Switch {
+            to, interrupt, args, ..
+        } => switch::run(args, to.as_deref(), *interrupt).await,
+        RegionsCommand::Unpin(args) => switch::run(args, None, false).await,
         RegionsCommand::Diff { lost, states } => diff(lost, *states).await,
         RegionsCommand::Discard {
             lost,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use http::Method;
 use serde_json::json;
 
+use super::interrupt::Interrupter;
 use super::nodes::Progress;
 use crate::exit::Outcome;
 use crate::remote::Common;
@@ -26,6 +27,9 @@ pub(crate) struct SplitArgs {
     /// Do not wait until the split has ended
     #[arg(long)]
     no_wait: bool,
+    /// Cut off slow actions instead of waiting for them; they run again at the next owner
+    #[arg(long, conflicts_with = "no_wait")]
+    interrupt: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -34,7 +38,16 @@ pub(crate) async fn run(args: &SplitArgs) -> Outcome {
     let SplitArgs { shard, common, .. } = args;
     let client = common.remote.client()?;
     let path = format!("/cluster/shards/{shard}/split");
-    client.request(Method::POST, &path, None).await?;
+    let is_under_way = args.interrupt
+        && client
+            .cluster()
+            .await?
+            .split
+            .is_some_and(|split| split.from.0 == *shard);
+    if !is_under_way {
+        client.request(Method::POST, &path, None).await?;
+    }
+    let mut interrupter = Interrupter::new(args.interrupt, &format!("?shard={shard}"));
     let mut new = None;
     let mut progress = Progress::new(format!("shard {shard}"), "splits");
     let is_done = loop {
@@ -47,6 +60,7 @@ pub(crate) async fn run(args: &SplitArgs) -> Outcome {
             break false;
         }
         progress.watch("the split has not ended", &cluster)?;
+        interrupter.repeat(&client).await?;
         tokio::time::sleep(LOOK).await;
     };
     print(&if common.json {

@@ -8,6 +8,7 @@ use http::Method;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::interrupt::Interrupter;
 use super::status::cell;
 use crate::exit::{Failure, Outcome};
 use crate::remote::Common;
@@ -46,7 +47,7 @@ impl Args {
 }
 
 /// Takes the namespace to this region, or unpins it.
-pub(super) async fn run(args: &Args, to: Option<&str>) -> Outcome {
+pub(super) async fn run(args: &Args, to: Option<&str>, interrupt: bool) -> Outcome {
     let (client, path) = (args.common.remote.client()?, args.path());
     let body = json!({ "to": to, "unpin": to.is_none() });
     let mut status = client
@@ -58,7 +59,9 @@ pub(super) async fn run(args: &Args, to: Option<&str>) -> Outcome {
             "{why}. The cluster goes on: repeat the command to wait for it"
         ))
     };
+    let mut interrupter = Interrupter::new(interrupt, "");
     while status.under_way {
+        interrupter.repeat(&client).await?;
         if begun.elapsed() >= args.wait {
             return Err(goes_on(format!(
                 "it has not ended after {:?}, and `clinch status` shows which nodes are down",
@@ -78,7 +81,7 @@ pub(super) async fn run(args: &Args, to: Option<&str>) -> Outcome {
     }
     if shown.is_some() && status.stage.as_deref() == Some("cancelled") {
         return Err(Failure::failed(format!(
-            "cancelled: {}. Check `clinch status` and `clinch namespaces copy {}`, and try again. The control leader has logged the reason",
+            "cancelled: {}. Check `clinch status` and `clinch namespaces copy {}`, and try again, with `--interrupt` if actions take minutes. The control leader has logged the reason",
             place_text(&status),
             args.namespace
         )));
@@ -110,7 +113,7 @@ pub(super) async fn cancel(args: &Args) -> Outcome {
 
 fn stage_text(stage: &str) -> String {
     let text = match stage {
-        "preparing" => "the copy is catching up",
+        "preparing" => "slow actions end, and the copy is catching up",
         "closing" => "calls wait until the copy has everything",
         "clearing" => "the copy takes over, and the old home deletes its data",
         "granting" => "the other regions are learning the keys",

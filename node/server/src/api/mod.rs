@@ -10,6 +10,7 @@ mod find;
 mod images;
 mod import;
 mod inspector_tokens;
+mod interrupt;
 mod listing;
 #[doc(hidden)]
 pub mod model;

@@ -8,7 +8,7 @@ use clinch_gateway::Route;
 use super::access::{admission, limits};
 use super::backup::setting;
 use super::copies::switch;
-use super::{NodeBackend, find, images, import, overview, recovery, scoped, sends, verify};
+use super::{NodeBackend, find, images, import, interrupt, overview, recovery, scoped, sends, verify};
 
 /// A row whose handler is an `async fn(&NodeBackend, &RouteRequest) -> Result<impl Serialize, ActorError>`.
 macro_rules! row {
@@ -36,6 +36,7 @@ pub(super) fn rows() -> Vec<Route> {
         row!("POST /cluster/sends/retry", sends::retry).parameters(sends::PARAMETERS),
         row!("POST /cluster/sends/drop", sends::delete).parameters(sends::PARAMETERS),
         row!("GET /cluster/shards/{shard}/verification", verify::step).parameters(&["cursor"]),
+        row!("POST /cluster/interrupt", interrupt::allow).parameters(&["node", "shard"]),
         row!("GET /cluster/recovery", recovery::look),
         row!("POST /cluster/recovery", recovery::recover),
         row!("GET /cluster/limits/{namespace}", limits::show),

@@ -32,7 +32,7 @@ pub(crate) use calls::NodeCalls;
 pub(crate) use copy_times::{CopyTimes, Pair};
 pub(crate) use owners::Owners;
 pub(crate) use suspension::Suspensions;
-pub(crate) use task::{GiveAway, Pause, ShardContext, ShardEnds, ShardTask};
+pub(crate) use task::{GiveAway, Occasion, Pause, ShardContext, ShardEnds, ShardTask};
 
 /// The Raft group of a shard.
 pub(crate) fn group_of(shard: ShardId) -> GroupId {
@@ -67,9 +67,12 @@ pub(crate) enum ShardMsg {
     },
     /// The actors that have taken most time on this node.
     Busiest { reply: oneshot::Sender<Vec<HotActor>> },
-    /// Transfer the leadership to the node `to`, without failing a call. With `leaving`, the current owner is about to
-    /// stop, and first puts actors to sleep, as with `Rest`.
-    HandOff { to: NodeId, leaving: bool },
+    /// Transfer the leadership to the node `to`, without failing a call. The sender repeats it until that has happened.
+    HandOff { to: NodeId, why: Occasion },
+    /// The node is about to stop: hold slow calls back. `is_over` says whether the running ones have had their time.
+    WindDown { is_over: oneshot::Sender<bool> },
+    /// An operator lets a planned change cut off the turns that it waits for.
+    Interrupt,
     /// Record from now on what the owner writes, for a copy of its store.
     Copy { begun: oneshot::Sender<Arc<Changes>> },
     /// Give slots to another shard.
@@ -176,6 +179,12 @@ impl ShardHandle {
             // An error means that this node has no actors of the shard to put to sleep.
             let _rested = rested.await;
         }
+    }
+
+    /// Holds slow calls back, for a stop. Returns whether running ones still need time.
+    pub(crate) async fn winds_down(&self) -> bool {
+        let (is_over, answer) = oneshot::channel();
+        self.tx.send(ShardMsg::WindDown { is_over }).await.is_ok() && answer.await == Ok(false)
     }
 
     fn overloaded(&self) -> CallError {

@@ -20,6 +20,8 @@ pub(crate) enum ProblemKind {
     LogStalled,
     /// Has no label in the metrics: the node serves none of its own meanwhile.
     Verifying,
+    /// Has no label either: nothing is broken.
+    ChangeWaits,
     /// A kind of a later release.
     #[default]
     #[serde(other)]
@@ -154,6 +156,23 @@ impl Problem {
             steps_aside: false,
             ..Self::new(ProblemKind::ShardStuck, found, &advice)
         }
+    }
+
+    pub(super) fn change_waits(node: NodeId, shard: ShardId, turn: &str) -> Self {
+        let found = format!(
+            "a planned change of shard {shard} on node {node} waits for slow actions, such as {turn}"
+        );
+        let advice = "it goes on when none runs. To cut them off, run `clinch nodes drain`, `clinch shards split` or `clinch regions switch` \
+                      with `--interrupt`";
+        Self {
+            steps_aside: false,
+            ..Self::new(ProblemKind::ChangeWaits, found, advice)
+        }
+    }
+
+    /// Whether it says which actions keep a planned change waiting.
+    pub fn is_of_change(&self) -> bool {
+        self.kind == ProblemKind::ChangeWaits
     }
 
     pub(super) fn log_stalled(node: NodeId, time: Duration) -> Self {

@@ -1,4 +1,5 @@
-//! Finds the shards whose task is stuck. Raft goes on without that task, so no election replaces such an owner.
+//! Finds the shards whose task is stuck, and those whose slow actions keep a planned change waiting. Raft goes on without that task, so no
+//! election replaces such an owner.
 //!
 //! Invariant: a pause of the whole process does not count.
 
@@ -20,11 +21,17 @@ const STUCK_AFTER: Duration = Duration::from_secs(10);
 pub(crate) struct Progress {
     shard: Arc<Context>,
     has_ticked: AtomicBool,
+    /// The slow turn that a planned change waits for in vain.
+    obstacle: Mutex<Option<String>>,
 }
 
 impl Progress {
     pub(crate) fn note(&self) {
         self.has_ticked.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn note_obstacle(&self, turn: Option<String>) {
+        *self.obstacle.lock() = turn;
     }
 }
 
@@ -42,7 +49,11 @@ impl ShardTasks {
     /// Watches a task until it drops the result.
     pub(crate) fn watch(&self, shard: Arc<Context>) -> Arc<Progress> {
         let has_ticked = AtomicBool::new(true);
-        let progress = Arc::new(Progress { shard, has_ticked });
+        let progress = Arc::new(Progress {
+            shard,
+            has_ticked,
+            obstacle: Mutex::default(),
+        });
         self.0.lock().push(Watched {
             progress: Arc::downgrade(&progress),
             looked: Instant::now(),
@@ -75,6 +86,8 @@ impl ShardTasks {
                     turn,
                 ));
             }
+            let obstacle = progress.obstacle.lock().clone();
+            problems.extend(obstacle.map(|turn| Problem::change_waits(node, progress.shard.id, &turn)));
             true
         });
         problems

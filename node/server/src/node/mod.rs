@@ -598,7 +598,8 @@ impl Node {
     /// Stops the node from front to back. First it stops the actors of its runners and hands its shards to nodes that stay, while it still answers calls.
     /// Then it accepts no new requests, and stops the shards, the network and the disk. A node that is alone, or stops
     /// together with all others, has no node to hand its shards to, and does not wait. Each stage has a timeout of ten
-    /// seconds, after which the next one begins. Only the work of TypeScript actors may take longer, up to 90 seconds.
+    /// seconds, after which the next one begins. The work of TypeScript actors may take up to 90 seconds, slow actions get 30 more, and
+    /// requests in flight get `http.drain-timeout-ms`.
     ///
     /// After the return, another process may use the data directory. It may use the address as well when every
     /// [`Cluster`] and handle of this node is dropped.
@@ -615,10 +616,11 @@ impl Node {
             ("shards", Box::pin(self.work.end())),
         ];
         for (name, stage) in stages {
-            let limit = if name == "runners" {
-                clinch_runner::NODE_STOP_MAX
-            } else {
-                STOP_STAGE_MAX
+            let limit = match name {
+                "runners" => clinch_runner::NODE_STOP_MAX,
+                "hand-over" => clinch_shard::WIND_DOWN_MAX + STOP_STAGE_MAX,
+                "gateway" => Duration::from_millis(self.http.drain_timeout_ms).max(STOP_STAGE_MAX),
+                _ => STOP_STAGE_MAX,
             };
             if tokio::time::timeout(limit, stage).await.is_err() {
                 crate::warn!(

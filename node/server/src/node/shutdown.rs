@@ -1,6 +1,6 @@
 //! Graceful shutdown: a stopping node hands its shards over to other nodes while it still serves calls.
 //!
-//! The node first informs all connected nodes, so that they do not hand any shard to it. For each shard it then puts
+//! The node first informs all connected nodes, so that they do not hand any shard to it. For each shard it then lets slow turns end, puts
 //! those actors to sleep that have work to do before, and hands the shard over to a replica on a node that stays.
 //! Callers wait only for the hand-over, not for an election.
 //! Invariant: a stopping node never waits for another stopping node. If no node stays, it ends at once, and the shards
@@ -22,7 +22,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::control::Control;
-use crate::driver::ShardMsg;
+use crate::driver::{Occasion, ShardMsg};
 use crate::rpc::Dispatcher;
 use clinch_raft::{Group, Raft, kinds};
 
@@ -152,6 +152,9 @@ impl Shutdown {
         let Some(shard) = self.dispatcher.shard(id) else {
             return;
         };
+        while !self.successors(&group.raft, informed).is_empty() && shard.winds_down().await {
+            tokio::time::sleep(LOOK).await;
+        }
         if tokio::time::timeout(REST_MAX, shard.rest()).await.is_err() {
             crate::warn!(shard = %id, "some actors did not fall asleep in time: the shard moves without waiting for them");
         }
@@ -176,7 +179,10 @@ impl Shutdown {
                         continue;
                     }
                     // This fails when the queue is full or a hand-over is pending: the next iteration tries again.
-                    Some(to) => drop(shard.tx.try_send(ShardMsg::HandOff { to, leaving: true })),
+                    Some(to) => {
+                        let why = Occasion::Stop;
+                        drop(shard.tx.try_send(ShardMsg::HandOff { to, why }));
+                    }
                 }
             }
             if let Ok(Err(_)) = tokio::time::timeout(LOOK, server.changed()).await {

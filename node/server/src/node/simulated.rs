@@ -11,7 +11,7 @@ use clinch_types::{NodeId, ShardId};
 use openraft::async_runtime::WatchReceiver as _;
 
 use super::{Node, Parts};
-use crate::driver::ShardMsg;
+use crate::driver::{Occasion, ShardMsg};
 
 /// Buffer of a pipe of [`Node::dial`], in bytes: about as much as the buffers of a socket.
 const PIPE_BYTES: usize = 64 << 10;
@@ -33,8 +33,15 @@ impl Node {
     pub fn hand_over(&self, shard: ShardId, to: NodeId) {
         if let Some(handle) = self.parts.dispatcher.shard(shard) {
             // If the queue is full, the request is dropped.
-            drop(handle.tx.try_send(ShardMsg::HandOff { to, leaving: false }));
+            let why = Occasion::Balance;
+            drop(handle.tx.try_send(ShardMsg::HandOff { to, why }));
         }
+    }
+
+    /// Hands all shards to other nodes, as [`Node::stop`] does first.
+    #[doc(hidden)]
+    pub async fn leave(&self) {
+        self.parts.shutdown.run().await;
     }
 
     /// The shards of this node whose owner has a call or a batch that is unfinished.

@@ -42,7 +42,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::config::NodeConfig;
 use crate::control::Control;
-use crate::driver::{CopyTimes, Owners, ShardContext, ShardEnds, ShardMsg, ShardTask, Suspensions, group_of};
+use crate::driver::{
+    CopyTimes, Occasion, Owners, ShardContext, ShardEnds, ShardMsg, ShardTask, Suspensions, group_of,
+};
 use crate::health::ShardRoom;
 use crate::memory::NodeMemory;
 use crate::rpc::Dispatcher;
@@ -344,13 +346,13 @@ impl LocalReplicas {
                 continue;
             };
             for (id, to) in members::adjust(self.config.node, &state, &self.open_groups()).await {
-                self.hand_over(id, to, &state).await;
+                self.hand_over(id, (to, Occasion::Planned), &state).await;
             }
         }
     }
 
     /// Asks the task of a shard to hand it over. If its queue is full, the next interval tries again.
-    async fn hand_over(&self, id: ShardId, to: NodeId, state: &ClusterState) {
+    async fn hand_over(&self, id: ShardId, (to, why): (NodeId, Occasion), state: &ClusterState) {
         // Its last report may be from before its start.
         let health = &self.dispatcher.health;
         health
@@ -359,7 +361,7 @@ impl LocalReplicas {
         if !health.is_starting(to)
             && let Some(shard) = self.dispatcher.shard(id)
         {
-            drop(shard.tx.try_send(ShardMsg::HandOff { to, leaving: false }));
+            drop(shard.tx.try_send(ShardMsg::HandOff { to, why }));
         }
     }
 
@@ -426,7 +428,7 @@ impl LocalReplicas {
                     continue;
                 }
                 handed += 1;
-                self.hand_over(id, to, &state).await;
+                self.hand_over(id, (to, Occasion::Balance), &state).await;
             }
         }
     }

@@ -9,7 +9,7 @@ use clinch_types::NodeId;
 use openraft::async_runtime::WatchReceiver as _;
 
 use super::{BALANCE, LAG_MAX, LocalReplicas};
-use crate::driver::ShardMsg;
+use crate::driver::{Occasion, ShardMsg};
 
 /// The interval while this node is not verified. A shard that has elected it serves no call meanwhile.
 const UNVERIFIED: Duration = Duration::from_millis(100);
@@ -32,9 +32,11 @@ pub(super) async fn run(replicas: Arc<LocalReplicas>) {
             if let Some(to) = successor(&replicas, &state, &group).filter(|_| state.has_slots(shard))
                 && let Some(shard) = replicas.dispatcher.shard(shard)
             {
-                // On a stalled disk, the work that has begun never ends.
-                let leaving = replicas.dispatcher.health.is_disk_stalled();
-                drop(shard.tx.try_send(ShardMsg::HandOff { to, leaving }));
+                let why = match replicas.dispatcher.health.is_disk_stalled() {
+                    true => Occasion::Stall,
+                    false => Occasion::Planned,
+                };
+                drop(shard.tx.try_send(ShardMsg::HandOff { to, why }));
             }
         }
         let control = replicas.control.group();

@@ -35,7 +35,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::control::{Control, JoinRequest, Removed, migrate};
-use crate::driver::{ListTo, NodeCalls, RemoteCall, ShardHandle};
+use crate::driver::{ListTo, NodeCalls, RemoteCall, ShardHandle, ShardMsg};
 use crate::health::Health;
 use crate::platform::release::Release;
 use access::AccessReport;
@@ -221,6 +221,16 @@ impl Dispatcher {
     pub(crate) async fn rest(&self) {
         let shards = self.shards();
         futures_util::future::join_all(shards.iter().map(ShardHandle::rest)).await;
+    }
+
+    /// Lets planned changes cut off the slow turns of this shard, or of all. Returns whether each shard has got the message.
+    pub(crate) fn interrupt(&self, only: Option<ShardId>) -> bool {
+        let shards = self.shards().into_iter();
+        let asked = shards.filter(|shard| only.is_none_or(|only| only == shard.id));
+        asked
+            .filter(|shard| shard.tx.try_send(ShardMsg::Interrupt).is_err())
+            .count()
+            == 0
     }
 
     pub(crate) fn shards(&self) -> Vec<ShardHandle> {
@@ -463,6 +473,10 @@ impl Handler for Dispatcher {
                 }),
                 (_, Err(error)) => inbound.refuse(Refusal::new(RefusalCode::Invalid, error.to_string())),
                 (None, _) => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is stopping")),
+            },
+            kinds::INTERRUPT => match codec::decode(&inbound.body) {
+                Ok(only) => respond(inbound, &self.interrupt(only)),
+                Err(error) => inbound.refuse(Refusal::new(RefusalCode::Invalid, error.to_string())),
             },
             kinds::OVERVIEW => self.serve_overview(inbound),
             kinds::LEAVING => self.leaving.request(inbound, self.health.is_unverified()),

@@ -111,19 +111,19 @@ async fn a_node_that_stops_hands_its_shards_over_with_the_last_words_of_their_ac
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_turn_that_does_not_end_is_left_behind_and_begins_again_at_the_next_owner() {
+async fn a_stopping_node_waits_for_a_slow_turn_and_gets_no_shard_back_meanwhile() {
     let mut cluster = start().await;
     let leaving = 2;
     let (key, _) = key_at(&cluster, leaving, "probe", None);
     let probe = cluster.node(0).cluster().get::<Probe>(key.as_str());
-    let held = tokio::spawn(async move { probe.add_held(1, "left-behind".into()).await });
+    let held = tokio::spawn(async move { probe.add_held(1, "awaited".into()).await });
     eventually("the turn has begun", || async { runs(&key) == 1 }).await;
     let begun = Instant::now();
     let node = cluster.nodes[leaving].take().expect("it runs");
     let stopping = tokio::spawn(node.stop());
     // One shard moves slowly. Meanwhile the other nodes rebalance, but must not hand shards back to the stopping node.
     let mut moved = BTreeSet::new();
-    while !stopping.is_finished() {
+    while begun.elapsed() < Duration::from_millis(1500) {
         for shard in cluster.node(0).status()["shards"].as_array().expect("shards") {
             let (id, owner) = (shard["id"].as_u64(), shard["owner"].as_u64());
             match owner {
@@ -134,10 +134,11 @@ async fn a_turn_that_does_not_end_is_left_behind_and_begins_again_at_the_next_ow
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    eventually("it has begun again", || async { runs(&key) == 2 }).await;
-    assert!(begun.elapsed() < LEASE, "it took {:?}", begun.elapsed());
-    gate("left-behind").add_permits(1);
+    assert!(!stopping.is_finished());
+    gate("awaited").add_permits(1);
     assert_eq!(held.await.expect("no panic").expect("an answer"), 1);
+    stopping.await.expect("it stops");
+    assert_eq!(runs(&key), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -158,11 +159,8 @@ async fn a_turn_that_asks_an_actor_of_its_own_shard_ends_before_the_shard_moves(
         fetch(gateway, HttpRequest::get("/ready")).await.0 == 503
     })
     .await;
-    // Other calls to the shard have to wait. Two slow ones in a row show it: a pause of the machine would slow down
-    // only one.
     let other = outside.get::<Probe>(asked.as_str());
-    let waits = || async { other.get().timeout(Duration::from_millis(100)).await.is_err() };
-    eventually("the shard is moving", || async { waits().await && waits().await }).await;
+    assert_eq!(other.get().await.expect("other calls are served"), 0);
     gate("chain").add_permits(1);
     assert_eq!(asking.await.expect("no panic").expect("an answer"), 1);
     assert_eq!(runs(&asker), 1, "the turn has run only once");

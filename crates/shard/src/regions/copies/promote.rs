@@ -144,7 +144,7 @@ impl Copies<'_> {
             let fences = &mut self.state.fences;
             fences.mark_news(self.commit, self.context, &homes);
             if serves_others || fences.closed_by(self.context, &homes) != fences.closed {
-                self.begin_again();
+                self.begin_again(before.copies.switches != homes.copies.switches);
             }
         }
         if self.state.marks.is_empty() || self.state.fences.is_behind() {
@@ -335,7 +335,8 @@ impl Copies<'_> {
             }
         }
         self.commit.end(ActorId::default());
-        self.begin_again();
+        let is_switched = |name: &String| stage_of(&self.state.homes, name) == Some(SwitchStage::Clearing);
+        self.begin_again(namespaces.iter().all(is_switched));
         tracing::info!(shard = %self.context.id, ?namespaces, "this region has taken over the actors of a copy");
         Ok(())
     }
@@ -349,7 +350,9 @@ impl Copies<'_> {
         self.state.upkeep.step(&self.context.reader, self.commit, now)
     }
 
-    pub(super) fn begin_again(&mut self) {
+    pub(super) fn begin_again(&mut self, is_planned: bool) {
+        self.state.is_planned =
+            is_planned && (self.state.is_planned || self.state.must_begin_again.is_none());
         self.state.must_begin_again.get_or_insert_with(Instant::now);
     }
 

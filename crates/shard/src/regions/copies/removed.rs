@@ -87,7 +87,7 @@ impl Copies<'_> {
     /// import.
     pub(crate) fn follow_removed(&mut self) {
         if self.learn_removed() {
-            self.begin_again();
+            self.begin_again(false);
         }
     }
 
@@ -135,7 +135,7 @@ impl Copies<'_> {
     /// Whether this ownership has begun during the import, and so runs nothing of its namespace. Otherwise it begins again.
     pub(crate) fn stop_namespace(&mut self, namespace: &str, version: Version) -> bool {
         if self.state.importing.loaded.get(namespace) != Some(&version) {
-            self.begin_again();
+            self.begin_again(false);
         }
         self.state.must_begin_again.is_none()
     }

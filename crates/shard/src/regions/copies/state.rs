@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_types::{Homes, Switch};
+use clinch_types::{Homes, RegionId, Switch, SwitchStage};
 use tokio::time::Instant;
 
 use super::CopyMark;
@@ -36,6 +36,10 @@ pub(crate) struct CopiesState {
     pub(crate) fences: Fences,
     /// Since when the ownership must begin again, because the actors of the shard have changed.
     pub(super) must_begin_again: Option<Instant>,
+    /// Whether only a switch has caused that, so that it can wait for slow turns.
+    pub(crate) is_planned: bool,
+    /// Whether it waits for them now.
+    is_put_off: bool,
 }
 
 impl CopiesState {
@@ -52,13 +56,32 @@ impl CopiesState {
 
     /// Whether the ownership must end now, and begin again.
     pub(crate) fn must_begin_again(&self, is_busy: impl FnOnce() -> bool) -> bool {
-        let since = self.must_begin_again;
+        let since = self.must_begin_again.filter(|_| !self.is_put_off);
         since.is_some_and(|since| !is_busy() || since.elapsed() >= RESTART_WAIT_MAX)
     }
 
     /// Whether the ownership is about to end in a cluster that has had a switch. That is planned, so it interrupts and loses nothing.
     pub(crate) fn is_draining(&self) -> bool {
-        self.must_begin_again.is_some() && !self.homes.copies.switches.is_empty()
+        self.must_begin_again.is_some() && !self.is_put_off && !self.homes.copies.switches.is_empty()
+    }
+
+    /// Says whether the end of the ownership waits for slow turns. Its last stage begins afterwards.
+    pub(crate) fn put_off(&mut self, waits: bool) {
+        if std::mem::replace(&mut self.is_put_off, waits) {
+            self.must_begin_again = Some(Instant::now());
+        }
+    }
+
+    /// Whether a switch is about to end this ownership of a shard in region `me`.
+    pub(crate) fn is_switch_near(&self, me: RegionId) -> bool {
+        let mut switches = self.homes.copies.switches.iter();
+        switches.any(|(name, switch)| match switch.stage {
+            SwitchStage::Preparing => switch.to.is_some_and(|to| to == me || switch.from == me),
+            SwitchStage::Closing | SwitchStage::Clearing => switch.to == Some(me) && self.has_copies_of(name),
+            SwitchStage::Granting | SwitchStage::Sealing | SwitchStage::Done | SwitchStage::Cancelled => {
+                false
+            }
+        })
     }
 
     /// Whether this ownership acts on exactly this step of a switch.

@@ -25,7 +25,7 @@ const OWNERS_MAX: Duration = Duration::from_secs(3);
 const AGAIN: Duration = Duration::from_millis(250);
 
 impl NodeBackend {
-    pub(super) fn known_state(&self) -> Result<Arc<ClusterState>, ActorError> {
+    pub(in crate::api) fn known_state(&self) -> Result<Arc<ClusterState>, ActorError> {
         let state = self.control.state();
         state.ok_or_else(|| invalid("this node is not part of a cluster yet".into()))
     }

@@ -8,6 +8,14 @@ use clinch_membership::NodeState;
 use clinch_types::{Epoch, Incarnation, NodeId, RegionId, ShardId, WallMs};
 use serde::{Deserialize, Serialize};
 
+/// The answer of `POST /cluster/interrupt`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Interruption {
+    /// The nodes that have not confirmed it.
+    pub unreached: Vec<NodeId>,
+}
+
 /// The cluster as one node sees it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

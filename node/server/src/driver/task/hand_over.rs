@@ -1,6 +1,6 @@
 //! Hands a shard to another owner, while this node still leads it.
 //!
-//! New calls are parked and the lease is not trusted. When the executed turns are committed, the leadership is
+//! Slow turns end first (`clinch_shard::WindDown`). Then new calls are parked. When the executed turns are committed, the leadership is
 //! transferred, and waiting callers ask the next owner.
 //! Invariant: after the transfer was requested, no call is admitted here in this term. openraft refuses every proposal
 //! from then on. If the transfer fails, the replicas elect an owner, and without a majority this node gives the shard up (`lease`).
@@ -8,17 +8,14 @@
 
 use std::time::Duration;
 
-use clinch_shard::{Prefetched, Shard};
-use clinch_types::{ActorId, NodeId, fp, planted};
+use clinch_shard::{LAST_STAGE_MAX, Prefetched, Shard, WindDown, is_needed_to_finish};
+use clinch_types::{CallRequest, NodeId, fp, planted};
 use openraft::async_runtime::WatchReceiver as _;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{Role, ShardTask};
 
-/// How long new calls wait for the work that this owner has begun. A turn that takes longer may take an hour, and other
-/// callers must not wait for it.
-const DRAIN_MAX: Duration = Duration::from_millis(500);
 /// Pause after a hand-over that was given up, because such a hand-over delays calls for nothing. The pause doubles with
 /// each further one of the same ownership.
 const AGAIN_MIN: Duration = Duration::from_secs(2);
@@ -26,6 +23,26 @@ const AGAIN_MAX: Duration = Duration::from_secs(60);
 
 /// How long a hand-over that is only an improvement waits for running steps of workflows: the next owner would run them again.
 const STEPS_MAX: Duration = Duration::from_secs(30);
+
+/// Why a shard is handed over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Occasion {
+    /// It is only an improvement, and delays no slow call.
+    Balance,
+    /// The node must give the shard up, as in a drain. That waits for slow turns.
+    Planned,
+    /// The node stops. That waits for slow turns, but not for ever.
+    Stop,
+    /// The disk has stalled, so the work that has begun never ends.
+    Stall,
+}
+
+impl Occasion {
+    /// Whether the actors are put to sleep first, and the transfer is requested even if turns have not ended in time.
+    fn is_leaving(self) -> bool {
+        matches!(self, Self::Stop | Self::Stall)
+    }
+}
 
 /// Decides when the next hand-over may be tried, after earlier ones were given up or put off.
 #[derive(Debug, Default)]
@@ -37,7 +54,7 @@ pub(super) struct Again {
 }
 
 impl Again {
-    pub(super) fn is_due(&self) -> bool {
+    fn is_due(&self) -> bool {
         self.at.is_none_or(|at| at <= Instant::now())
     }
 
@@ -48,7 +65,7 @@ impl Again {
         self.put_off.get_or_insert_with(Instant::now).elapsed() < STEPS_MAX
     }
 
-    pub(super) fn failed(&mut self) {
+    fn failed(&mut self) {
         let pause = AGAIN_MIN
             .saturating_mul(1 << self.failures.min(16))
             .min(AGAIN_MAX);
@@ -64,8 +81,7 @@ pub(super) struct HandOver {
     until: Instant,
     /// Whether the transfer was requested.
     is_asked: bool,
-    /// Whether the node is about to stop. The transfer is then requested even if turns have not ended in time.
-    is_leaving: bool,
+    why: Occasion,
     /// Signals that the actors are asleep that had work to do before.
     resting: Option<oneshot::Receiver<()>>,
 }
@@ -77,8 +93,8 @@ impl HandOver {
     }
 
     /// Whether a call must be admitted during the hand-over, because an actor of this shard waits for its answer.
-    pub(super) fn lets_in(&self, owner: &Shard, chain: &[ActorId]) -> bool {
-        !self.is_asked && chain.iter().any(|id| owner.is_busy(*id))
+    pub(super) fn lets_in(&self, owner: &Shard, request: &CallRequest) -> bool {
+        !self.is_asked && is_needed_to_finish(owner, request)
     }
 
     /// Whether actors are still being put to sleep.
@@ -89,10 +105,9 @@ impl HandOver {
 }
 
 impl ShardTask {
-    /// Begins to hand the shard over, if this node owns it and no other hand-over is under way. With `leaving`, the
-    /// actors are put to sleep first, and turns that do not end in time are abandoned: their callers ask the next
-    /// owner.
-    pub(super) fn begin_hand_over(&mut self, to: NodeId, leaving: bool) {
+    /// Begins to hand the shard over, if this node owns it and no other hand-over is under way.
+    pub(super) fn begin_hand_over(&mut self, to: NodeId, why: Occasion) {
+        let leaving = why.is_leaving();
         // A replica without a vote cannot lead. A transfer to it would stop all writes until the next election.
         let membership = self.server.borrow_watched().membership_config.clone();
         if !membership.voter_ids().any(|voter| voter == to.0) {
@@ -117,27 +132,37 @@ impl ShardTask {
         let Role::Owner { owner, .. } = &mut self.role else {
             return;
         };
-        if self.hand_over.is_some() || self.giving.is_some() || !leaving && !self.again.is_due() {
+        if self.hand_over.is_some() || self.giving.is_some() {
             return;
         }
-        if !leaving && owner.has_running_step() && self.again.waits_for_steps() {
+        let is_winding = WindDown(owner).is_under_way();
+        let may_begin = match why {
+            Occasion::Balance if is_winding || !self.again.is_due() => false,
+            Occasion::Balance | Occasion::Planned
+                if !is_winding && owner.has_running_step() && self.again.waits_for_steps() =>
+            {
+                false
+            }
+            Occasion::Balance => true,
+            Occasion::Planned => WindDown(owner).is_ready(),
+            Occasion::Stop => WindDown(owner).is_over(),
+            Occasion::Stall => true,
+        };
+        if !may_begin {
             return;
         }
-        if !planted!("lease-through-transfer") && !planted!("served-on") {
-            self.lease_void = Some(owner.term());
-        }
+        WindDown(owner).close();
         let resting = leaving.then(|| {
             let (done, resting) = oneshot::channel();
             owner.rest(done);
             resting
         });
-        // From here on new calls are parked. The lease is not trusted either, because `as_leader()` does not know of a
-        // transfer.
+        // From here on new calls are parked.
         self.hand_over = Some(HandOver {
             to,
-            until: Instant::now() + DRAIN_MAX,
+            until: Instant::now() + LAST_STAGE_MAX,
             is_asked: false,
-            is_leaving: leaving,
+            why,
             resting,
         });
     }
@@ -155,18 +180,25 @@ impl ShardTask {
             // the next owner.
             let ends = owner.has_work();
             if ends || hand_over.is_resting() {
-                match (is_late, hand_over.is_leaving) {
-                    (false, _) => return false,
-                    (true, false) => {
-                        self.again.failed();
-                        self.give_up_hand_over();
-                        return true;
-                    }
-                    (true, true) => crate::warn!(
-                        shard = %self.context.shard.id,
-                        "some work of actors did not end in time and is abandoned: its callers ask the next owner"
-                    ),
+                if !is_late {
+                    return false;
                 }
+                // A stop may only now have learned that a turn is slow.
+                if !hand_over.why.is_leaving()
+                    || hand_over.why == Occasion::Stop && !WindDown(owner).is_over()
+                {
+                    self.again.failed();
+                    self.give_up_hand_over();
+                    return true;
+                }
+                crate::warn!(
+                    shard = %self.context.shard.id,
+                    "some work of actors did not end in time and is abandoned: its callers ask the next owner"
+                );
+            }
+            // `as_leader()` does not know of a transfer.
+            if !planted!("lease-through-transfer") && !planted!("served-on") {
+                self.lease_void = Some(owner.term());
             }
             hand_over.is_asked = true;
             let to = hand_over.to;
@@ -189,7 +221,26 @@ impl ShardTask {
 
     fn end_hand_over(&mut self) {
         self.hand_over = None;
+        self.reopen();
+    }
+
+    /// The last stage of a change was given up: the work that has waited runs here.
+    pub(super) fn reopen(&mut self) {
+        if let Role::Owner { owner, .. } = &mut self.role {
+            WindDown(owner).open();
+        }
         self.admit_parked();
+    }
+
+    /// Admits the calls that were parked for a switch between regions, if that now waits for slow turns.
+    pub(super) fn admit_left_over(&mut self) {
+        if let (Some((first, ..)), Role::Owner { owner, .. }) = (self.parked.first(), &self.role)
+            && self.hand_over.is_none()
+            && self.giving.is_none()
+            && !clinch_shard::waits_for_switch(owner, first)
+        {
+            self.admit_parked();
+        }
     }
 
     /// Sends the parked calls to another node.

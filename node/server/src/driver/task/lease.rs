@@ -2,7 +2,7 @@
 //! state.
 //!
 //! Invariant: an answer leaves only if this node was the owner *after* the answer was made. The lease is not trusted
-//! from the moment a hand-over begins.
+//! from the moment a transfer is requested.
 //! Not here: which batches an answer waits for (`commit`) and how an older state is read (`stale`), both in
 //! `clinch-shard`.
 

@@ -5,6 +5,7 @@
 //! Not here: the actors and their turns (`clinch-shard`).
 
 mod changes;
+mod errors;
 mod hand_over;
 mod lease;
 mod pause;
@@ -18,7 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use clinch_client::Router;
-use clinch_shard::{Asked, Context, Finished, Held, Prefetched, ReplyTo, Shard, SlotSet};
+use clinch_shard::{Asked, Context, Finished, Held, Prefetched, ReplyTo, Shard, SlotSet, WindDown};
 use clinch_storage::raft::{CommittedLeaderId, Vote, committed_leader};
 use clinch_storage::{DiskCondition, TypeConfig};
 use clinch_transport::Transport;
@@ -30,6 +31,7 @@ use openraft::type_config::alias::WatchReceiverOf;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+pub(crate) use self::hand_over::Occasion;
 use self::hand_over::{Again, HandOver};
 pub(crate) use self::pause::Pause;
 use self::pause::Pauses;
@@ -109,9 +111,9 @@ pub(crate) struct ShardTask {
     pauses: Pauses,
     /// Whether nothing may be served yet: see [`ShardMsg::MayServe`].
     must_wait: bool,
-    /// When the next hand-over may be tried.
+    /// When the balancer may try the next hand-over.
     again: Again,
-    /// The term in which a hand-over began. The next leader does not wait for the end of this lease, and `as_leader()`
+    /// The term in which a transfer was requested. The next leader does not wait for the end of this lease, and `as_leader()`
     /// does not know of the transfer. So reads of this term ask the quorum.
     lease_void: Option<Epoch>,
     /// Reads that wait for a round of the quorum, because the lease is not valid.
@@ -325,25 +327,6 @@ impl ShardTask {
         }
     }
 
-    /// The Raft group has ended by itself, which only a bug or a replica with old data can cause. The node must end,
-    /// because it would otherwise continue without this replica. Its other groups are intact, and all groups work after
-    /// a restart.
-    fn group_ended(&self) {
-        let reason = format!(
-            "the Raft group of shard {} has ended; the log says why",
-            self.context.shard.id
-        );
-        crate::error!(reason, "this node cannot go on");
-        self.context.fatal.send_replace(Some(reason));
-    }
-
-    fn unavailable(&self, reason: &str) -> CallError {
-        CallError::Unavailable {
-            shard: self.context.shard.id,
-            reason: reason.into(),
-        }
-    }
-
     /// Checks who leads the group, and changes the role if necessary.
     async fn leadership(&mut self) {
         let metrics = self.server.borrow_watched().clone();
@@ -443,6 +426,7 @@ impl ShardTask {
         self.confirm = None;
         (self.hand_over, self.giving, self.copied) = (None, None, None);
         self.again = Again::default();
+        self.context.progress.note_obstacle(None);
         let moved = self.moved();
         let doubtful: Vec<Held> = self.doubtful.drain(..).chain(self.confirming.drain(..)).collect();
         if let Role::Owner { mut owner, .. } = std::mem::replace(&mut self.role, Role::Follower) {
@@ -509,46 +493,6 @@ impl ShardTask {
         self.recovered();
     }
 
-    /// The error for a call that cannot be served here, because another node owns the shard, or none does.
-    fn moved(&self) -> CallError {
-        let metrics = self.server.borrow_watched();
-        let epoch = Epoch(metrics.vote.leader_id.term);
-        let leader = metrics.current_leader.map(NodeId).or(self.successor);
-        if leader.is_none() {
-            let voters: Vec<NodeId> = metrics
-                .membership_config
-                .membership()
-                .voter_ids()
-                .map(NodeId)
-                .collect();
-            let down: Vec<String> = voters
-                .iter()
-                .filter(|n| **n != self.context.shard.node && !self.context.transport.is_up(**n))
-                .map(ToString::to_string)
-                .collect();
-            let reason = match (voters.is_empty(), down.is_empty()) {
-                (true, _) => "its group has not formed yet".to_owned(),
-                (_, true) => "it has no owner at the moment".to_owned(),
-                (_, false) => format!(
-                    "it has no owner; of its {} replicas, nodes {} cannot be reached from node {}",
-                    voters.len(),
-                    down.join(", "),
-                    self.context.shard.node
-                ),
-            };
-            return CallError::Unavailable {
-                shard: self.context.shard.id,
-                reason,
-            };
-        }
-        CallError::Moved {
-            shard: self.context.shard.id,
-            owner: leader.filter(|l| *l != self.context.shard.node),
-            epoch,
-            map_version: self.context.map_version.load(Ordering::Relaxed),
-        }
-    }
-
     fn messages(&mut self, messages: &mut Vec<ShardMsg>) {
         let mut found = Vec::new();
         if let Role::Owner { owner, .. } = &self.role
@@ -588,7 +532,18 @@ impl ShardTask {
                     drop(reply.send(owner.cannot_wake(paused)));
                 }
             }
-            ShardMsg::HandOff { to, leaving } => self.begin_hand_over(to, leaving),
+            ShardMsg::HandOff { to, why } => self.begin_hand_over(to, why),
+            ShardMsg::WindDown { is_over } => {
+                if let Role::Owner { owner, .. } = &mut self.role {
+                    // An error means that the node no longer waits.
+                    let _gone = is_over.send(WindDown(owner).is_over());
+                }
+            }
+            ShardMsg::Interrupt => {
+                if let Role::Owner { owner, .. } = &mut self.role {
+                    WindDown(owner).interrupt();
+                }
+            }
             ShardMsg::Copy { begun } => self.begin_copy(begun),
             ShardMsg::GiveAway(request) => self.begin_give_away(*request),
             ShardMsg::Pause(pause) => {
@@ -638,6 +593,7 @@ impl ShardTask {
     }
 
     fn call(&mut self, request: Box<CallRequest>, found: Prefetched, deadline: Instant, reply: ReplyTo) {
+        self.admit_left_over();
         let call = match &self.role {
             Role::Owner { owner, .. } => self.waking.hold(owner, found, (request, deadline, reply)),
             Role::Recovering { .. } | Role::Follower => Some((request, deadline, reply)),
@@ -663,14 +619,8 @@ impl ShardTask {
         match &mut self.role {
             Role::Follower if !is_candidate => reply.send(Err(self.moved())),
             Role::Owner { owner, .. }
-                if self
-                    .hand_over
-                    .as_ref()
-                    .is_none_or(|h| h.lets_in(owner, &request.chain))
-                    && self
-                        .giving
-                        .as_ref()
-                        .is_none_or(|g| g.lets_in(owner, &request.chain))
+                if self.hand_over.as_ref().is_none_or(|h| h.lets_in(owner, &request))
+                    && self.giving.as_ref().is_none_or(|g| g.lets_in(owner, &request))
                     && !clinch_shard::waits_for_switch(owner, &request)
                     || (planted!("lease-through-transfer") && owner.is_look(&request)) =>
             {
@@ -747,6 +697,8 @@ impl ShardTask {
             Role::Owner { owner, .. } => {
                 owner.tick();
                 self.context.calls.take_from(owner);
+                self.context.progress.note_obstacle(WindDown(owner).obstacle());
+                self.admit_left_over();
             }
             Role::Follower => {
                 (self.recheck, self.successor) = (true, None);

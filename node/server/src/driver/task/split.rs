@@ -1,6 +1,6 @@
 //! Gives some slots of this shard to another one, at the end of a split: the only moment of a split in which calls wait.
 //!
-//! New calls are parked until the work in progress has ended. Then the last changes are copied, this owner commits that the slots
+//! Slow turns end first (`clinch_shard::WindDown`). New calls are then parked until the work in progress has ended. Then the last changes are copied, this owner commits that the slots
 //! have left, and takes the shard over again without them. Callers of actors in these slots ask the other shard.
 //! Invariant: from the request to copy the last changes until the next take-over, no turn runs.
 //! Not here: the copy (`replicas::split`), what an owner sees of slots that have left (`clinch-shard`).
@@ -8,16 +8,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_shard::{Changes, SlotSet};
-use clinch_types::{ActorId, Epoch, fp};
+use clinch_shard::{Changes, LAST_STAGE_MAX, Shard, SlotSet, WindDown, is_needed_to_finish};
+use clinch_types::{CallRequest, Epoch, fp};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{Role, ShardTask};
 
-/// How long new calls wait for the work that this owner has begun.
-const DRAIN_MAX: Duration = Duration::from_millis(500);
-/// How long they wait for the copy of the last changes.
+/// How long new calls wait for the copy of the last changes.
 const COPY_MAX: Duration = Duration::from_secs(2);
 
 /// A request to give slots away. If it cannot be met now, its senders are dropped.
@@ -54,8 +52,8 @@ enum Stage {
 
 impl Giving {
     /// Whether a call must be admitted, because an actor of this shard waits for its answer.
-    pub(super) fn lets_in(&self, owner: &clinch_shard::Shard, chain: &[ActorId]) -> bool {
-        matches!(self.stage, Stage::Draining { .. }) && chain.iter().any(|id| owner.is_busy(*id))
+    pub(super) fn lets_in(&self, owner: &Shard, request: &CallRequest) -> bool {
+        matches!(self.stage, Stage::Draining { .. }) && is_needed_to_finish(owner, request)
     }
 }
 
@@ -68,13 +66,16 @@ impl ShardTask {
     }
 
     pub(super) fn begin_give_away(&mut self, request: GiveAway) {
-        let is_owner = matches!(self.role, Role::Owner { .. });
-        if !is_owner || self.hand_over.is_some() || self.giving.is_some() || !self.again.is_due() {
+        let Role::Owner { owner, .. } = &mut self.role else {
+            return;
+        };
+        if self.hand_over.is_some() || self.giving.is_some() || !WindDown(owner).is_ready() {
             return;
         }
+        WindDown(owner).close();
         self.giving = Some(Giving {
             slots: request.slots,
-            until: Instant::now() + DRAIN_MAX,
+            until: Instant::now() + LAST_STAGE_MAX,
             stage: Stage::Draining {
                 quiet: request.quiet,
                 copied: request.copied,
@@ -112,7 +113,6 @@ impl ShardTask {
             // If the copy has ended, `copied` reports it.
             let _gone = quiet.send(owner.epoch());
         } else if is_late {
-            self.again.failed();
             self.serve_on();
             return true;
         }
@@ -158,6 +158,6 @@ impl ShardTask {
     /// The slots stay here for now: admits the parked calls.
     fn serve_on(&mut self) {
         (self.giving, self.copied) = (None, None);
-        self.admit_parked();
+        self.reopen();
     }
 }
