@@ -285,7 +285,8 @@ pub(crate) fn durable(nodes: u32) -> &'static str {
 }
 
 /// The meaning of a successful read.
-pub(crate) const READ: &str = "nothing is written; the owner answers under its lease (linearizable)";
+pub(crate) const READ: &str =
+    "nothing is written; the owner confirms with a quorum that it still leads (linearizable)";
 
 impl Record {
     /// The result as readable text.

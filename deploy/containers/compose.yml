@@ -26,7 +26,7 @@ services:
     environment:
       CLINCH_NODE: "1"
       CLINCH_ADVERTISE: node1:7420
-      # FOUNDER=true and JOIN= for the first start only.
+      # For the first start: FOUNDER is a time an hour ahead, and JOIN is empty.
       CLINCH_CLUSTER_BOOTSTRAP: ${FOUNDER:-false}
       CLINCH_CLUSTER_JOIN: ${JOIN-node2:7420,node3:7420}
     ports: ["127.0.0.1:6420:6420"]

@@ -70,7 +70,7 @@ spec:
             - sh
             - -c
             - |
-              if [ "$CLINCH_NODE" = "$FOUNDER" ]; then export CLINCH_CLUSTER_BOOTSTRAP=true CLINCH_CLUSTER_JOIN=; fi
+              if [ "$CLINCH_NODE" = "$FOUNDER" ] && [ -n "$UNTIL" ]; then export CLINCH_CLUSTER_BOOTSTRAP="$UNTIL" CLINCH_CLUSTER_JOIN=; fi
               exec clinch start --config /etc/clinch/clinch.toml
           env:
             - name: CLINCH_NODE
@@ -80,10 +80,13 @@ spec:
             - {name: CLINCH_CLUSTER_JOIN, value: "clinch-nodes:7420"}
             - {name: CLINCH_CERT_DIR, value: /etc/clinch}
             - {name: CLINCH_EXAMPLE_ACTORS, value: "false"}
-            # The node that creates the cluster. This ConfigMap exists for the first start only.
+            # The node that creates the cluster, and until when it may. This ConfigMap exists for the first start only.
             - name: FOUNDER
               valueFrom:
                 configMapKeyRef: {name: clinch-first-start, key: founder, optional: true}
+            - name: UNTIL
+              valueFrom:
+                configMapKeyRef: {name: clinch-first-start, key: until, optional: true}
           ports:
             - {name: http, containerPort: 6420}
             - {name: quic, containerPort: 7420, protocol: UDP}

@@ -108,7 +108,7 @@ fn run_here(options: &Options) -> anyhow::Result<Summary> {
     let (shop, provider) = (Shop::default(), Provider::default());
     let mut sim = cluster(
         &mut rng,
-        options.seed,
+        options,
         shards,
         &plan,
         registry_of(&plan, &shop, &provider),
@@ -202,11 +202,12 @@ fn registry_of(plan: &Plan, shop: &Shop, provider: &Provider) -> Registry {
 /// Starts a cluster.
 fn cluster(
     rng: &mut StdRng,
-    seed: u64,
+    options: &Options,
     shards: u32,
     plan: &Plan,
     registry: Registry,
 ) -> anyhow::Result<Simulation> {
+    let seed = options.seed;
     // Sometimes more nodes than replicas, so that some nodes have no replica of a shard.
     let nodes = match rng.random_range(0..10) {
         0 => 5,
@@ -216,6 +217,8 @@ fn cluster(
     let joins = plan.faults.contains(&Fault::Join);
     let founders = if grows(seed, plan) { 1 } else { nodes };
     let mut tuning = Tuning::default();
+    // Half of the seeds trust leases. So does each run with a planted bug, because a confirmed read hides some of them.
+    tuning.raft.leases = seed.count_ones().is_multiple_of(2) || options.bug.is_some();
     let nodes = if plan.has_any(&[Fault::Remove, Fault::Death]) {
         tuning.cluster.replace_after_s = REPLACE_AFTER_S;
         // Some can leave.

@@ -404,10 +404,12 @@ fn init_with_sites_sets_zones_and_raft_times() {
     let install = &setup(1, "shop/node-1").replace("setup", "setup --no-start");
     for (round_trip, election_ms) in [("150ms", 600), ("250ms", 1000)] {
         site.ok(&format!("clinch init shop --stretch {round_trip}"));
-        site.says(install, true, "`bootstrap = true`. Repeat this command");
-        let node = clinch::Settings::load(site.dir.path().join("10.0.0.1/etc/clinch/clinch.toml"))
-            .unwrap()
-            .node;
+        site.says(install, true, "creates the cluster if it starts before");
+        let settings = clinch::Settings::load(site.dir.path().join("10.0.0.1/etc/clinch/clinch.toml"));
+        let clinch::Settings { node, tuning, .. } = settings.unwrap();
+        let now = clinch_types::Clock::wall(&clinch::SystemClock);
+        let left_ms = tuning.cluster.bootstrap_until.unwrap().0 - now.0;
+        assert!(node.cluster.bootstrap && (50..=60).contains(&(left_ms / 60_000)));
         assert_eq!(
             (&*node.zone, node.raft.election_min_ms, node.cluster.expect_nodes),
             ("a", election_ms, 3)

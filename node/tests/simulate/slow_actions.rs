@@ -9,6 +9,7 @@ use clinch::prelude::*;
 use clinch::simulate::{Simulate, Simulation};
 use clinch_test_support::HttpRequest;
 use clinch_types::ShardId;
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -77,11 +78,12 @@ fn registry() -> Registry {
 }
 
 /// Repeats a call until the test is over.
-async fn repeat(call: impl AsyncFn(u32) -> Result<()>) {
+async fn repeat(call: impl Fn(u32) -> BoxFuture<'static, Result<()>>) {
     SEEN.with_borrow_mut(|seen| seen.open += 1);
-    for round in (0..).take_while(|_| SEEN.with_borrow(|seen| !seen.is_over)) {
-        if let Err(error) = call(round).await {
-            SEEN.with_borrow_mut(|seen| seen.errors.push(error.to_string()));
+    for round in 0.. {
+        let result = call(round).await;
+        SEEN.with_borrow_mut(|seen| seen.errors.extend(result.err().map(|error| error.to_string())));
+        if SEEN.with_borrow(|seen| seen.is_over || !seen.errors.is_empty()) {
             break;
         }
     }
@@ -90,27 +92,32 @@ async fn repeat(call: impl AsyncFn(u32) -> Result<()>) {
 
 async fn call(cluster: Cluster, caller: u64, ms: u64) {
     sleep(Duration::from_millis(caller * ms / 12)).await;
-    repeat(async |round| {
+    repeat(move |round| {
         let (model, job) = (
             cluster.get::<Model>(caller.to_string()),
             format!("{caller}-{round}"),
         );
-        match caller % 3 {
-            0 => model.think(job, ms).await,
-            1 => model.write(job, ms).await,
-            _ => model.ask(job, ms).await,
-        }
+        Box::pin(async move {
+            match caller % 3 {
+                0 => model.think(job, ms).await,
+                1 => model.write(job, ms).await,
+                _ => model.ask(job, ms).await,
+            }
+        })
     })
     .await;
 }
 
 async fn call_fast(cluster: Cluster) {
-    repeat(async |round| {
-        sleep(Duration::from_millis(200)).await;
-        let begun = Instant::now();
-        cluster.get::<Model>(format!("fast-{}", round % 8)).fast().await?;
-        SEEN.with_borrow_mut(|seen| seen.slowest_fast_call = seen.slowest_fast_call.max(begun.elapsed()));
-        Ok(())
+    repeat(move |round| {
+        let model = cluster.get::<Model>(format!("fast-{}", round % 8));
+        Box::pin(async move {
+            sleep(Duration::from_millis(200)).await;
+            let begun = Instant::now();
+            model.fast().await?;
+            SEEN.with_borrow_mut(|seen| seen.slowest_fast_call = seen.slowest_fast_call.max(begun.elapsed()));
+            Ok(())
+        })
     })
     .await;
 }
@@ -119,20 +126,17 @@ async fn call_fast(cluster: Cluster) {
 fn load(sim: &mut Simulation, ms: u64) -> anyhow::Result<()> {
     SEEN.take();
     sim.run(|cluster| async move {
-        let firing = |number: u64| {
-            let cluster = cluster.clone();
-            async move {
+        for number in 0..3 {
+            let model = cluster.get::<Model>(format!("firing-{number}"));
+            tokio::spawn(async move {
                 sleep(Duration::from_millis(number * ms / 3)).await;
-                cluster.get::<Model>(format!("firing-{number}")).fire(ms).await
-            }
-        };
-        let calls = (0..12).map(|caller| call(cluster.clone(), caller, ms));
-        let all = futures_util::future::join3(
-            futures_util::future::join_all(calls),
-            futures_util::future::join_all((0..3).map(firing)),
-            call_fast(cluster.clone()),
-        );
-        drop(tokio::spawn(all));
+                model.fire(ms).await
+            });
+        }
+        for caller in 0..12 {
+            tokio::spawn(call(cluster.clone(), caller, ms));
+        }
+        tokio::spawn(call_fast(cluster));
     })?;
     sim.advance(Duration::from_millis(ms * 5 / 4));
     Ok(())
@@ -180,7 +184,7 @@ fn status(sim: &Simulation) -> Value {
 }
 
 /// The index of the owner of the first shard.
-fn owner(sim: &Simulation) -> anyhow::Result<usize> {
+pub(super) fn owner(sim: &Simulation) -> anyhow::Result<usize> {
     let mut known = (0..sim.len()).filter_map(|node| sim.node(node)?.owner_of(ShardId(0)));
     Ok(known.next().context("the shard has no owner")?.0 as usize - 1)
 }

@@ -100,6 +100,14 @@ impl<'a> Archive<'a> {
         Ok(numbers)
     }
 
+    /// Whether the target has a cut.
+    ///
+    /// # Errors
+    /// When it cannot be read.
+    pub async fn has_cuts(self) -> Result<bool, Error> {
+        Ok(!self.numbers().await?.is_empty())
+    }
+
     /// The numbers of all cuts, the oldest first. There is at least one.
     ///
     /// # Errors

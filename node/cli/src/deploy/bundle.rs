@@ -6,8 +6,9 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
+use clinch_backup::time;
 use clinch_transport::{CertBundle, PeerId, check_identity};
-use clinch_types::{Clock as _, NodeId};
+use clinch_types::{Clock as _, NodeId, WallMs};
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use toml::Value;
@@ -36,6 +37,9 @@ pub(super) struct Manifest {
     pub(super) node: NodeId,
     /// Whether the node creates the cluster if it has no data.
     pub(super) bootstrap: bool,
+    /// Until when it may do so. `setup` chooses that. Releases before 0.2.0 have set no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) bootstrap_until: Option<WallMs>,
     /// Whether a host name of the cluster has only IPv6 addresses. `setup` finds that out.
     #[serde(default)]
     pub(super) ipv6: bool,
@@ -214,7 +218,8 @@ impl Manifest {
             for_place = for_place,
             await_restore = self.cluster.await_restore,
             entry = if self.bootstrap || seeds.is_empty() {
-                "bootstrap = true".to_owned()
+                let until = self.bootstrap_until.map(|until| Value::from(time::show(until)));
+                format!("bootstrap = {}", until.unwrap_or(true.into()))
             } else {
                 format!("join = {}", Value::from(seeds))
             },

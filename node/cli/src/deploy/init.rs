@@ -310,6 +310,7 @@ fn write_bundles(dir: &Path, cluster: &Cluster, mut ca: ClusterCa, args: &Args) 
             format: bundle::format_for(cluster),
             node: *id,
             bootstrap: Some(*id) == cluster.founder(),
+            bootstrap_until: None,
             ipv6: false,
             knows_cluster: false,
             admin_sha256: sha256(&admin),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use clinch_client::Trust;
-use clinch_types::Clock as _;
+use clinch_types::{Clock as _, WallMs};
 use tokio::time::Instant;
 
 use super::bundle::{self, Files, Manifest, RUNNER_ENV};
@@ -26,6 +26,9 @@ use crate::{doctor, program_name};
 use clinch_server::internal::file::path_argument;
 use clinch_server::internal::model::Probe;
 use clinch_server::{Settings, SystemClock};
+
+/// How long after `setup` the first node may create its cluster.
+const BOOTSTRAP_TIME: Duration = Duration::from_hours(1);
 
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(200);
@@ -119,6 +122,10 @@ async fn install(
     );
     // After the loss of its disk, the first node must not create a second cluster.
     let exists = machine.knows_cluster() || peers.iter().any(|peer| peer.is_in_cluster);
+    let manifest = &Manifest {
+        bootstrap_until: Some(bootstrap_until(&machine, exists)),
+        ..manifest.clone()
+    };
     let (bootstrap, joining) = (
         manifest.bootstrap && !exists,
         Manifest {
@@ -135,10 +142,10 @@ async fn install(
     let settings = check_installed(&machine, manifest, &peers)?;
     let (name, node) = (&machine.name, manifest.node);
     if args.no_start {
-        if bootstrap && manifest.others().next().is_some() {
+        if let Some(until) = manifest.bootstrap_until.filter(|_| bootstrap) {
             say(&format!(
-                "warning: node {node} has `bootstrap = true`. Repeat this command once the cluster is up, which turns that off. Until \
-                 then, the node may create a second cluster if it loses its disk"
+                "note: node {node} creates the cluster if it starts before {}. For a later first start, repeat this command",
+                clinch_backup::time::show(until)
             ));
         }
         return Ok(format!(
@@ -158,6 +165,17 @@ async fn install(
         "node {node} of cluster {} {state}",
         manifest.cluster.name
     ))
+}
+
+/// Until when the first node may create its cluster. A node that is alone has no other to join, and keeps that time for good.
+fn bootstrap_until(machine: &Machine, cluster_exists: bool) -> WallMs {
+    let now = SystemClock.wall();
+    match machine.installed.as_ref().and_then(|old| old.bootstrap_until) {
+        // A repeated `setup` changes no file.
+        Some(until) if cluster_exists || until > now.after(BOOTSTRAP_TIME / 2) => until,
+        None if cluster_exists => now,
+        Some(_) | None => now.after(BOOTSTRAP_TIME),
+    }
 }
 
 fn check_installed(machine: &Machine, manifest: &Manifest, peers: &[Peer<'_>]) -> anyhow::Result<Settings> {

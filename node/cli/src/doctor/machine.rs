@@ -171,7 +171,7 @@ fn clock() -> Finding {
         libc::TIME_ERROR => Finding::warn(
             ABOUT,
             "the clock is not synchronised",
-            "run chrony or systemd-timesyncd: schedules fire by this clock, and leases depend on its rate",
+            "run chrony or systemd-timesyncd: schedules fire by this clock, and `raft.leases` depends on its rate",
         ),
         _ => Finding::ok(ABOUT, "synchronised"),
     };

@@ -89,7 +89,8 @@ fn default_capacity() -> u32 {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct ClusterConfig {
-    /// Create a new cluster if this node has no data. Set it on exactly one node. Default: false.
+    /// Create a new cluster if this node has no data, and its `backup.target` no backup. Set it on exactly one node.
+    /// [`ClusterTuning::bootstrap_until`](crate::ClusterTuning::bootstrap_until) lets that expire. Default: false.
     pub bootstrap: bool,
     /// The name of a new cluster. Default: `clinch`.
     pub name: String,

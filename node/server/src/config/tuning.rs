@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clinch_gateway::Network;
 use clinch_storage::Engine;
+use clinch_types::WallMs;
 use serde::{Deserialize, Serialize};
 
 use super::ConfigError;
@@ -103,6 +104,9 @@ pub struct ClusterTuning {
     pub raise_layout_after_s: u64,
     /// MiB of data above which a shard is split, if the data are spread over many actors. Default: 4,096.
     pub split_above_mib: u64,
+    /// Until when `ClusterConfig::bootstrap` may create a cluster. In the file, both are the setting `cluster.bootstrap`. Default: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bootstrap_until: Option<WallMs>,
     /// Whether the cluster that this node creates places no shards, and waits for `clinch restore`. Default: false.
     pub await_restore: bool,
     /// The names of the regions, from number 0 on. If this node's region is among them and has no shards, it gets them as soon as
@@ -138,13 +142,13 @@ pub struct MovesTuning {
 }
 
 /// Additional settings of the section `raft`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 #[non_exhaustive]
 pub struct RaftTuning {
     /// Whether an owner may answer reads without asking the other replicas, for 320 ms after a majority confirmed it.
-    /// Turn it off on virtual machines whose host may pause them without their clock noticing, as for snapshots and
-    /// live migration. Each read then asks a majority. Default: true.
+    /// Turn it on only if no host pauses a machine without its clock noticing, as for snapshots and live migration.
+    /// Default: false, so a majority confirms each read.
     pub leases: bool,
 }
 
@@ -206,6 +210,7 @@ impl Default for ClusterTuning {
             replace_after_s: 300,
             raise_layout_after_s: 24 * 3600,
             split_above_mib: 4096,
+            bootstrap_until: None,
             await_restore: false,
             regions: Vec::new(),
             trust_new_address: false,
@@ -226,12 +231,6 @@ impl Default for HttpTuning {
 impl Default for MovesTuning {
     fn default() -> Self {
         Self { bandwidth_mib: 32 }
-    }
-}
-
-impl Default for RaftTuning {
-    fn default() -> Self {
-        Self { leases: true }
     }
 }
 

@@ -17,8 +17,6 @@ const JITTER: Duration = Duration::from_millis(1);
 /// Detects suspensions when it is asked. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Suspensions {
-    /// Whether the clock notices every suspension of the machine.
-    is_trusted: bool,
     clock: Arc<dyn Clock>,
     seen: Arc<Mutex<Seen>>,
 }
@@ -29,10 +27,9 @@ struct Seen {
 }
 
 impl Suspensions {
-    pub(crate) fn new(clock: Arc<dyn Clock>, is_trusted: bool) -> Self {
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         let suspended = clock.suspended();
         Self {
-            is_trusted,
             clock,
             seen: Arc::new(Mutex::new(Seen {
                 suspended,
@@ -41,11 +38,8 @@ impl Suspensions {
         }
     }
 
-    /// Whether the machine has certainly not been suspended during this last period of time.
+    /// Whether the machine has not been suspended during this last period of time, as far as its clocks show.
     pub(crate) fn throughout(&self, time: Duration) -> bool {
-        if !self.is_trusted {
-            return false;
-        }
         let suspended = self.clock.suspended();
         let mut seen = self.seen.lock();
         if suspended > seen.suspended + JITTER {
@@ -88,8 +82,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn g2_suspension_invalidates_earlier_heartbeats() {
         let machine = Arc::new(Machine(AtomicU64::new(5_000)));
-        assert!(!Suspensions::new(machine.clone(), false).throughout(Duration::ZERO));
-        let suspensions = Suspensions::new(machine.clone(), true);
+        let suspensions = Suspensions::new(machine.clone());
         let lease = Duration::from_millis(320);
         assert!(
             suspensions.throughout(lease),

@@ -6,6 +6,7 @@ pub(crate) mod builder;
 #[doc(hidden)]
 pub mod certificates;
 pub mod exit_deadline;
+mod founding;
 mod identity;
 mod join;
 pub mod listeners;
@@ -160,6 +161,9 @@ impl Node {
         }
         let (storage, driver) = open_storage(&config, tuning, platform.store).await?;
         let mut identity = Identity::load(&storage, config.node, &rng)?;
+        if config.cluster.bootstrap && identity.cluster.is_none() {
+            Box::pin(founding::ensure_allowed(tuning, &*clock)).await?;
+        }
         recover::remind(&storage);
         let restarted = !storage.groups().is_empty() && !storage.has_lost_log();
         let is_copy = storage.is_copy()?;
@@ -336,7 +340,8 @@ impl Node {
             registry: registry.clone(),
             caller,
             clock: clock.clone(),
-            suspensions: Suspensions::new(clock.clone(), tuning.raft.leases),
+            suspensions: Suspensions::new(clock.clone()),
+            trusts_leases: tuning.raft.leases,
             rng: rng.clone(),
             events: events.clone(),
             tasks: work.clone(),

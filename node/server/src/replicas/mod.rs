@@ -67,6 +67,8 @@ pub(crate) struct LocalReplicas {
     pub(crate) caller: Arc<dyn Caller>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) suspensions: Suspensions,
+    /// The setting `raft.leases`.
+    pub(crate) trusts_leases: bool,
     pub(crate) rng: Arc<NodeRng>,
     pub(crate) events: Arc<EventHub>,
     pub(crate) tasks: Tasks,
@@ -213,11 +215,7 @@ impl LocalReplicas {
         let group = open_group(&self.parts, group_of(id), self.unopened.take_span(id)).await?;
         let (ended_tx, ended) = mpsc::channel(1024);
         let (asked_tx, asked) = mpsc::channel(1024);
-        let noted = group.clone();
-        let crash_notes = CrashNotes::new(move |batch, timeout| {
-            let group = noted.clone();
-            Box::pin(async move { group.write_through_any_leader(batch, timeout).await })
-        });
+        let crash_notes = crash_notes_of(group.clone());
         let (router, transport) = (self.router.clone(), self.parts.transport.clone());
         let regions = self.router.clone();
 
@@ -269,6 +267,7 @@ impl LocalReplicas {
             disk: self.parts.storage.condition().clone(),
             clock: self.dispatcher.health.clock.clone(),
             suspensions: self.suspensions.clone(),
+            trusts_leases: self.trusts_leases,
             copy_times: self.copy_times.clone(),
             calls: self.dispatcher.calls.clone(),
             router: self.router.clone(),
@@ -432,6 +431,14 @@ impl LocalReplicas {
             }
         }
     }
+}
+
+/// Writes the notes about crashes through whichever node leads the group.
+fn crash_notes_of(group: Group) -> CrashNotes {
+    CrashNotes::new(move |batch, timeout| {
+        let group = group.clone();
+        Box::pin(async move { group.write_through_any_leader(batch, timeout).await })
+    })
 }
 
 /// See [`Context::removed_namespaces`].

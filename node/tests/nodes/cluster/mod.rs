@@ -3,6 +3,7 @@
 mod bad_input;
 mod balancing;
 mod basics;
+mod founding;
 mod growing;
 mod lost_disk;
 mod lost_state;

@@ -20,6 +20,15 @@ pub struct ParseError {
 }
 
 impl ParseError {
+    /// The cause must not quote the file.
+    pub(super) fn new(cause: &str) -> Self {
+        Self {
+            place: String::new(),
+            cause: cause.to_owned(),
+            bare: cause.to_owned(),
+        }
+    }
+
     /// The error for a report that is sent to other people.
     pub fn for_others(&self) -> String {
         format!("{}{}", self.place, self.bare)

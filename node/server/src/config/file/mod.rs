@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context;
+use clinch_backup::time;
 use clinch_types::text;
 use toml::{Table, Value};
 
@@ -108,7 +109,11 @@ impl Settings {
     #[doc(hidden)]
     pub fn of(mut table: Table) -> Result<Self, ParseError> {
         let region = take_region(&mut table);
-        let tuning: Tuning = convert(take_tuning(&mut table))?;
+        let until = take_bootstrap_time(&mut table).map(|text| time::parse(&text));
+        let mut tuning: Tuning = convert(take_tuning(&mut table))?;
+        tuning.cluster.bootstrap_until = until.transpose().map_err(|_| {
+            ParseError::new("cluster.bootstrap: write true, false, or a time as in \"2026-03-01T12:00:00Z\"")
+        })?;
         Ok(Self {
             tuning: Tuning { region, ..tuning },
             node: convert(table)?,
@@ -142,6 +147,15 @@ impl Settings {
                 _ => all[section] = settings.clone(),
             }
         }
+        if let (Some(cluster), Some(until)) = (
+            all["cluster"].as_object_mut(),
+            self.tuning.cluster.bootstrap_until,
+        ) {
+            cluster.remove("bootstrap-until");
+            if self.node.cluster.bootstrap {
+                cluster.insert("bootstrap".into(), time::show(until).into());
+            }
+        }
         Ok(all)
     }
 }
@@ -172,7 +186,9 @@ pub(crate) fn assemble(
 ) -> anyhow::Result<Settings> {
     let mut table: Table = parse(text)?;
     // Parsed once more from the text, so that errors name the line and column: a table does not have them.
-    let from_file = if take_tuning(&mut table.clone()).is_empty() && take_region(&mut table.clone()).is_none()
+    let from_file = if take_tuning(&mut table.clone()).is_empty()
+        && take_region(&mut table.clone()).is_none()
+        && take_bootstrap_time(&mut table.clone()).is_none()
     {
         parse::<NodeConfig>(text).map(drop)
     } else {
@@ -233,6 +249,15 @@ fn take_region(table: &mut Table) -> Option<String> {
     let name = table.get("region")?.as_str().map(str::to_owned)?;
     table.remove("region");
     Some(name)
+}
+
+/// Replaces a time in `cluster.bootstrap` by `true`, and returns it.
+fn take_bootstrap_time(table: &mut Table) -> Option<String> {
+    let value = table.get_mut("cluster")?.get_mut("bootstrap")?;
+    let time = value.as_datetime().map(ToString::to_string);
+    let time = time.or_else(|| value.as_str().map(str::to_owned))?;
+    *value = true.into();
+    Some(time)
 }
 
 /// Removes the settings of [`Tuning`] from the table and returns them.
@@ -336,10 +361,10 @@ mod tests {
 
     #[test]
     fn further_settings_stand_in_the_same_sections() {
-        let text = format!("{FILE}[raft]\nheartbeat-ms = 90\nleases = false\n[storage]\nlog-mib = 128\n");
+        let text = format!("{FILE}[raft]\nheartbeat-ms = 90\nleases = true\n[storage]\nlog-mib = 128\n");
         let settings = assemble(&text, Path::new("/"), &BTreeMap::new()).unwrap();
         assert_eq!(settings.node.raft.heartbeat_ms, 90);
-        assert!(!settings.tuning.raft.leases);
+        assert!(settings.tuning.raft.leases);
         assert_eq!(settings.tuning.storage.log_mib, 128);
         assert_eq!(setting("storage.engine=redb"), setting("storage.engine = 'redb'"));
         let error = assemble(&format!("{text}leases = 1\n"), Path::new("/"), &BTreeMap::new());

@@ -18,6 +18,7 @@ pub(super) enum Kind {
     Number,
     NumberOrName,
     Flag,
+    FlagOrTime,
     /// One of a few known words, in any case.
     Word,
     /// Values separated by commas.
@@ -43,7 +44,7 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
     ("expose-errors", Kind::Flag),
     ("example-actors", Kind::Flag),
     ("memory-mib", Kind::Number),
-    ("cluster.bootstrap", Kind::Flag),
+    ("cluster.bootstrap", Kind::FlagOrTime),
     ("cluster.name", Kind::Text),
     ("cluster.expect-nodes", Kind::Number),
     ("cluster.shards", Kind::Number),
@@ -179,6 +180,10 @@ pub(super) fn parse(kind: Kind, typed: &str) -> anyhow::Result<Option<Value>> {
             let flag = bare.to_ascii_lowercase().parse();
             Value::Boolean(flag.with_context(|| format!("{bare:?} is not true or false"))?)
         }
+        Kind::FlagOrTime => match bare.to_ascii_lowercase().parse() {
+            Ok(flag) => Value::Boolean(flag),
+            Err(_) => Value::String(bare.to_owned()),
+        },
         Kind::List => {
             let items = bare.split(',').map(text::setting).filter(|item| !item.is_empty());
             Value::Array(items.map(|item| Value::String(item.to_owned())).collect())

@@ -1,5 +1,5 @@
-//! How the answers of reads are released: under the lease of the owner, after a round of the quorum, or from an older
-//! state.
+//! How the answers of reads are released: after a round of the quorum, under the lease of the owner if `raft.leases` is on, or
+//! from an older state.
 //!
 //! Invariant: an answer leaves only if this node was the owner *after* the answer was made. The lease is not trusted
 //! from the moment a transfer is requested.
@@ -98,7 +98,7 @@ impl ShardTask {
         is_known.then_some(Epoch(epoch.0 + self.ahead))
     }
 
-    /// Releases reads under the lease. If the lease is not valid, the reads wait for a round of the quorum.
+    /// Releases reads after a round of the quorum, or at once under a valid lease.
     pub(super) fn release_reads(&mut self, ready: Vec<Held>) {
         // Checked after the answers were made. So a pause before this line cannot release a stale answer.
         let valid = self.lease_holds() || planted!("stale-read");
@@ -162,7 +162,7 @@ impl ShardTask {
         let Role::Owner { leader, owner } = &self.role else {
             return false;
         };
-        if self.lease_void == Some(owner.term()) {
+        if !self.context.trusts_leases || self.lease_void == Some(owner.term()) {
             return false;
         }
         let trusted = if planted!("lease-too-long") {

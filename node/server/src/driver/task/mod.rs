@@ -66,6 +66,8 @@ pub(crate) struct ShardContext {
     pub(crate) disk: Arc<DiskCondition>,
     pub(crate) clock: Arc<AgreedClock>,
     pub(crate) suspensions: Suspensions,
+    /// The setting `raft.leases`.
+    pub(crate) trusts_leases: bool,
     pub(crate) copy_times: CopyTimes,
     pub(crate) calls: NodeCalls,
     /// Its routes say which actors belong to this shard.
@@ -116,7 +118,7 @@ pub(crate) struct ShardTask {
     /// The term in which a transfer was requested. The next leader does not wait for the end of this lease, and `as_leader()`
     /// does not know of the transfer. So reads of this term ask the quorum.
     lease_void: Option<Epoch>,
-    /// Reads that wait for a round of the quorum, because the lease is not valid.
+    /// Reads that wait for the next round of the quorum.
     doubtful: Vec<Held>,
     confirm: Option<tokio::sync::oneshot::Receiver<bool>>,
     confirming: Vec<Held>,
