@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 use axum::Router;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
 use axum::routing::{get, post};
 use clinch::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -39,29 +38,16 @@ impl Cart {
     }
 }
 
-/// The HTTP status of an error: errors of group `user` are caused by the request, all others by the server.
-fn status(error: Error) -> (StatusCode, String) {
-    let status = match error.group() {
-        "user" => StatusCode::UNPROCESSABLE_ENTITY,
-        _ if error.is_retryable() => StatusCode::SERVICE_UNAVAILABLE,
-        _ => StatusCode::INTERNAL_SERVER_ERROR,
-    };
-    (status, error.message().to_owned())
-}
-
 async fn add(
     State(cluster): State<Cluster>,
     Path((customer, item)): Path<(String, String)>,
-) -> std::result::Result<String, (StatusCode, String)> {
-    let count = cluster.get::<Cart>(customer).add(item).await.map_err(status)?;
+) -> Result<String> {
+    let count = cluster.get::<Cart>(customer).add(item).await?;
     Ok(format!("{count}\n"))
 }
 
-async fn show(
-    State(cluster): State<Cluster>,
-    Path(customer): Path<String>,
-) -> std::result::Result<String, (StatusCode, String)> {
-    let items = cluster.get::<Cart>(customer).items().await.map_err(status)?;
+async fn show(State(cluster): State<Cluster>, Path(customer): Path<String>) -> Result<String> {
+    let items = cluster.get::<Cart>(customer).items().await?;
     Ok(items
         .into_iter()
         .map(|(item, count)| format!("{count} {item}\n"))

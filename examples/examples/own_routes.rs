@@ -5,7 +5,6 @@
 use anyhow::Context as _;
 use axum::Router;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
 use axum::routing::{get, post};
 use clinch::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -25,11 +24,8 @@ impl Bill {
     }
 }
 
-async fn add(State(cluster): State<Cluster>, Path(customer): Path<String>) -> (StatusCode, String) {
-    match cluster.get::<Bill>(customer).add().await {
-        Ok(total) => (StatusCode::OK, total.to_string()),
-        Err(error) => (StatusCode::BAD_GATEWAY, error.message().to_owned()),
-    }
+async fn add(State(cluster): State<Cluster>, Path(customer): Path<String>) -> Result<String> {
+    Ok(cluster.get::<Bill>(customer).add().await?.to_string())
 }
 
 fn main() -> std::process::ExitCode {

@@ -89,8 +89,8 @@ pub use clinch_actor::{
     Actor, ActorKey, ActorOptions, Any, Body, BodySender, Call, Conn, ConnId, ConnKind, ConnStatus,
     Connection, Consistency, Ctx, Durability, Emits, Error, Event, Events, FireInfo, Frame, FromKey, IntoKey,
     Message, MessageId, MissedTick, Origin, Queue, QueueHandle, RawHandle, RawSocket, Region, Registry,
-    Result, RunOutcome, RunRecord, ScheduleEntry, ScheduleId, ShardedKey, Timing, decode, encode, http,
-    serve_request,
+    Result, RunOutcome, RunRecord, ScheduleEntry, ScheduleId, ShardedKey, Timing, UserError, decode, encode,
+    http, serve_request,
 };
 pub use clinch_actor::{AsMapKey, FailedSend, Items, KvIter, List, Map, MapKey, MapPrefix};
 pub use clinch_actor::{

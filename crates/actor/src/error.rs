@@ -257,10 +257,10 @@ impl StdError for Error {
 }
 
 /// Error types allowed as `E` in the `Result<T, E>` of an action or hook: every `std::error::Error`, [`BoxError`],
-/// `anyhow::Error`, `String` and `&'static str`.
+/// `anyhow::Error`, `String`, `&'static str`, and every [`UserError`](trait@crate::UserError).
 ///
-/// An [`Error`] keeps its group, code and metadata, also inside a box or an `anyhow::Error`. Every other error becomes
-/// an internal error.
+/// An [`Error`] keeps its group, code and metadata, also inside a box or an `anyhow::Error`, and a `UserError` keeps its
+/// variant. Every other error becomes an internal error.
 pub trait IntoActionError {
     /// Converts the error when it leaves the action.
     fn into_action_error(self) -> Error;

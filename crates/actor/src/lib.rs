@@ -19,8 +19,10 @@ mod raw_http;
 pub mod stored;
 pub mod trace;
 pub mod trouble;
+mod user_error;
 mod workflow;
 
+pub use cbor::unknown::UnknownFields;
 #[doc(hidden)]
 pub use cbor::with_sorted_maps;
 pub use cbor::{Any, DEPTH_MAX as CBOR_DEPTH_MAX, Rest, decode, encode_around, to_vec as encode};
@@ -71,6 +73,7 @@ pub use raw_http::{HttpAnswer, HttpAsked, serve_request};
 /// The crate whose derive macro gives a type its TypeScript definition.
 #[cfg(feature = "typescript")]
 pub use ts_rs;
+pub use user_error::UserError;
 pub use workflow::control::is_workflow_repair;
 pub use workflow::flow::{Flow, Receive, Step, StepCall, Winner};
 pub use workflow::handle::{FlowCall, FlowHandle};
@@ -78,7 +81,7 @@ pub use workflow::runs::{refuse_workflow, resume_workflows, workflow_heads};
 pub use workflow::view::{FlowEntry, FlowHistory, FlowStatus, parked_workflows};
 pub use workflow::{WORKFLOW_KEYS, Workflow, WorkflowFn, is_workflow_action};
 
-pub use clinch_macros::{ActorKey, Event, actor};
+pub use clinch_macros::{ActorKey, Event, UserError, actor};
 pub use clinch_types::{ConnId, ConnKind, Consistency};
 /// Types of requests and responses for `on_request`.
 pub use http;
@@ -99,6 +102,14 @@ macro_rules! __typescript {
     ($($code:tt)*) => {
         compile_error!("`#[actor(typescript)]` needs the feature `typescript` of the crate `clinch`");
     };
+}
+
+/// Generated code that is left out without the feature `typescript`.
+#[cfg(not(feature = "typescript"))]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __nothing {
+    ($($code:tt)*) => {};
 }
 
 /// The code that `#[actor(sql = ..)]` generates, with the feature on.
@@ -122,9 +133,18 @@ macro_rules! __sql {
 /// Items that generated code refers to. Not part of the public interface: they change without notice.
 #[doc(hidden)]
 pub mod __private {
+    #[cfg(not(feature = "typescript"))]
+    pub use crate::__nothing as if_typescript;
     pub use crate::__sql as sql;
     pub use crate::__typescript as typescript;
+    #[cfg(feature = "typescript")]
+    pub use crate::__typescript as if_typescript;
     pub use crate::context::failed_send::{FailedSend, SEND_FAILED};
+    #[cfg(feature = "typescript")]
+    pub use crate::define::typescript::{
+        ErrorInTypeScript, ErrorVariants, InTypeScript, Thrown, Types, Untyped,
+    };
+    pub use crate::user_error::{UserError, error_field};
     pub use clinch_types::{Key, KeyError, RegionId};
     pub use serde::Serialize;
 
@@ -132,7 +152,8 @@ pub mod __private {
     pub use crate::raw_http::{HttpAnswer, HttpAsked};
     pub use crate::workflow::handle::{FlowCall, FlowHandle};
     pub use crate::{
-        Actor, ActorOptions, Any, Args, ArgsWriter, BoxFuture, Call, Conn, Connection, Durability, Emits,
-        Error, Event, Frame, FromKey, FromKeyPart, Hook, IntoKey, KeyPart, RawHandle, Region, Spec, reply,
+        Actor, ActorOptions, Any, Args, ArgsWriter, BoxError, BoxFuture, Call, Conn, Connection, Durability,
+        Emits, Error, Event, Frame, FromKey, FromKeyPart, Hook, IntoActionError, IntoKey, KeyPart, RawHandle,
+        Region, Spec, reply,
     };
 }

@@ -4,7 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use clinch_actor::{Any, Ctx, Error, Event, Registry, Rest, Result, TypeScriptError, WideIntegers, actor};
+use clinch_actor::{
+    Any, Ctx, Error, Event, Registry, Rest, Result, TypeScriptError, UserError, WideIntegers, actor,
+};
 use serde::{Deserialize, Serialize};
 use ts_rs::TS;
 
@@ -66,6 +68,22 @@ struct Moved(i32, i32);
 #[event(crate = "clinch_actor")]
 struct Cleared;
 
+#[derive(UserError)]
+#[user_error(crate = "clinch_actor")]
+enum PayError {
+    TooLittle { missing: u64, of: Kind },
+    NoSuchCard(String),
+    Empty,
+    Other(#[from] Error),
+}
+
+/// Its field has no TypeScript type, and needs none.
+#[derive(UserError)]
+#[user_error(crate = "clinch_actor")]
+enum OnlyInRust {
+    Late(std::time::SystemTime),
+}
+
 #[derive(Default, Serialize, Deserialize)]
 struct Cart {
     items: u64,
@@ -98,6 +116,11 @@ impl Cart {
 
     #[action]
     fn clear(&mut self) {}
+
+    #[action]
+    fn pay(&mut self) -> Result<(), PayError> {
+        Err(PayError::Empty)
+    }
 
     #[action(internal)]
     fn expire(&mut self) {}

@@ -238,7 +238,7 @@ fn key(bytes: &[u8]) -> String {
     };
     let key = Key::parse(text);
     if let Ok(key) = &key {
-        assert_eq!(Key::parse(&key.to_string()).as_ref(), Ok(key), "{text:?}");
+        assert_eq!(Key::parse(&key.escaped()).as_ref(), Ok(key), "{text:?}");
     }
     ended(key)
 }

@@ -116,7 +116,7 @@ impl Act {
                     namespace, name, key, ..
                 } => (
                     address.path,
-                    format!("namespace={namespace} name={name} key={key}"),
+                    format!("namespace={namespace} name={name} key={}", key.escaped()),
                 ),
             },
             None => {

@@ -9,7 +9,7 @@ use syn::{ImplItem, ItemImpl, Path, Type};
 
 use crate::attr::ActorAttr;
 use crate::handle;
-use crate::method::{CtxParam, Method, Receiver, Role};
+use crate::method::{CtxParam, Method, Receiver, Role, check_unmarked};
 use crate::names::{camel_case, without_self};
 use crate::returns::Returns;
 use crate::workflow::{self, Workflow};
@@ -39,7 +39,11 @@ pub(crate) fn actor(attr: TokenStream, mut block: ItemImpl) -> TokenStream {
     let errors = errors.map(syn::Error::into_compile_error);
     // Code is also generated after an error in one function. Otherwise every use of the actor would be an error too.
     let generated = ident.map(|ident| generate(&ident, &attr, &block, &found));
-    quote! { #block #generated #errors }
+    // A call that is neither awaited nor sent is lost work. An attribute of the user comes later, and overrides this one.
+    quote! {
+        #[deny(unused_must_use)]
+        #block #generated #errors
+    }
 }
 
 /// Checks the block and returns the name of its type.
@@ -75,7 +79,11 @@ fn collect(block: &mut ItemImpl, fail: &mut impl FnMut(syn::Error)) -> Found {
     for item in &mut block.items {
         let ImplItem::Fn(function) = item else { continue };
         match Method::take(function) {
-            Ok(None) => {}
+            Ok(None)
+                if workflows
+                    .iter()
+                    .any(|workflow| workflow.ident == function.sig.ident) => {}
+            Ok(None) => check_unmarked(function).unwrap_or_else(&mut *fail),
             Err(error) => fail(error),
             Ok(Some(method)) => match &method.role {
                 Role::Hook(_) => hooks.push(method),

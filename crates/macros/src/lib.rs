@@ -14,6 +14,7 @@ mod method;
 mod names;
 mod returns;
 mod typescript;
+mod user_error;
 mod workflow;
 
 use proc_macro::TokenStream;
@@ -86,7 +87,7 @@ use syn::parse_macro_input;
 /// | `on_websocket(&mut self, c, conn)` | optional | When a raw WebSocket opens. |
 /// | `on_message(&mut self, c, conn, frame: Frame)` | optional | For each raw WebSocket message. |
 /// | `on_disconnect(&mut self, c, conn)` | optional | Once when a connection closes, unless the actor is being destroyed. |
-/// | `on_state_change(&self, c)` | no | Inside each turn that changes the state. An error rolls the turn back. |
+/// | `on_state_change(&self, c)` | no | Inside the creation, and each later turn that changes the state, except `on_wake` and `on_sleep`. An error rolls the turn back. |
 /// | `before_action_response(&self, c, action: &str, output: Any) -> Any` | no | After each action, to transform its result. |
 /// | `on_send_failed(&mut self, c, send: FailedSend)` | optional | Once for each send that fails permanently. |
 /// | `on_sleep(&mut self, c)` | optional | Before the actor sleeps. |
@@ -117,6 +118,19 @@ pub fn derive_actor_key(item: TokenStream) -> TokenStream {
 pub fn derive_event(item: TokenStream) -> TokenStream {
     let item = parse_macro_input!(item as syn::DeriveInput);
     event::derive(&item)
+        .unwrap_or_else(syn::Error::into_compile_error)
+        .into()
+}
+
+/// Makes an enum an error that actions can return, and whose variants reach their callers.
+///
+/// A variant is sent in the group `user`. Its name in snake case is the code, its fields are the metadata, and `#[error("..")]` is the
+/// message, which may name fields. A variant whose only field has `#[from]` passes that error on as if the action had returned it.
+/// The macro also implements `Display`. The enum must not implement `std::error::Error`, through which a box would hide its variants.
+#[proc_macro_derive(UserError, attributes(error, from, user_error))]
+pub fn derive_user_error(item: TokenStream) -> TokenStream {
+    let item = parse_macro_input!(item as syn::DeriveInput);
+    user_error::derive(&item)
         .unwrap_or_else(syn::Error::into_compile_error)
         .into()
 }

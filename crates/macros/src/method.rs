@@ -393,6 +393,24 @@ fn hook_name(mark: &Attribute, ident: &Ident) -> syn::Result<String> {
     ))
 }
 
+/// Refuses a function that has the name of a hook, but no mark. Without its `can_publish`, an actor would be open to all.
+pub(crate) fn check_unmarked(function: &mut ImplItemFn) -> syn::Result<()> {
+    let name = function.sig.ident.to_string();
+    let message =
+        format!("`{name}` runs as a hook only with `#[hook]`: add that, or give the function another name");
+    match name.as_str() {
+        // Helpers have such names too, but something calls them.
+        "create" | "vars" | "run" | "migrate" => {
+            function
+                .attrs
+                .insert(0, syn::parse_quote!(#[deny(dead_code, reason = #message)]));
+            Ok(())
+        }
+        name if HOOKS.contains(&name) => Err(syn::Error::new(function.sig.ident.span(), message)),
+        _ => Ok(()),
+    }
+}
+
 /// Refuses signatures that calls over the network cannot support.
 pub(crate) fn check_plain(sig: &Signature) -> syn::Result<()> {
     if let Some(unsafety) = &sig.unsafety {

@@ -34,6 +34,23 @@ pub(crate) fn camel_case_of(text: &str) -> String {
     out
 }
 
+/// `TooLow` becomes `too_low`, and `NoHTTPAnswer` becomes `no_http_answer`.
+pub(crate) fn snake_case(ident: &Ident) -> String {
+    let name: Vec<char> = ident.to_string().trim_start_matches("r#").chars().collect();
+    let mut out = String::new();
+    for (at, letter) in name.iter().enumerate() {
+        let begins_word = |before: char| {
+            before != '_'
+                && (!before.is_uppercase() || name.get(at + 1).is_some_and(|next| next.is_lowercase()))
+        };
+        if letter.is_uppercase() && at > 0 && begins_word(name[at - 1]) {
+            out.push('_');
+        }
+        out.extend(letter.to_lowercase());
+    }
+    out
+}
+
 /// Checks an actor name. The error says what is wrong.
 pub(crate) fn check_actor_name(name: &str) -> Result<(), String> {
     if name.is_empty() || name.chars().count() > ACTOR_NAME_MAX {

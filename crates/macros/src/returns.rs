@@ -63,6 +63,13 @@ impl Returns {
         }
     }
 
+    /// The error type, if this is a `Result`.
+    pub(crate) fn error(&self, krate: &syn::Path) -> Option<TokenStream> {
+        let written = &self.written;
+        self.fallible
+            .then(|| quote!(<#written as #krate::__private::Fallible>::Error))
+    }
+
     /// An expression that yields the success value. On an error it returns from the enclosing function.
     pub(crate) fn unwrap(&self, call: impl ToTokens, krate: &syn::Path) -> TokenStream {
         let Self {

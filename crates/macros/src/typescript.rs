@@ -35,10 +35,20 @@ fn action(method: &Method, actor: &Type, krate: &Path) -> TokenStream {
     let arguments = method.params.iter().map(|param| argument(param, actor));
     let returns = Returns::of(&method.output, actor, krate);
     let (value, span) = (&returns.value, returns.span);
+    let throws = returns.error(krate).map(|error| {
+        quote_spanned! {span=>
+            #[allow(unused_imports, reason = "an error enum has a method of its own")]
+            use #krate::__private::Untyped as _;
+            let __signature = #krate::__private::Thrown::<#error>(::core::marker::PhantomData).add_to(__signature);
+        }
+    });
     let returns = quote_spanned!(span=> .returns::<#value>());
     quote! {
         #(#cfgs)*
-        __types.action(#name, &[#(#docs),*], |__signature| __signature #(#arguments)* #returns);
+        __types.action(#name, &[#(#docs),*], |__signature| {
+            #throws
+            __signature #(#arguments)* #returns
+        });
     }
 }
 

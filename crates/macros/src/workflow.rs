@@ -17,7 +17,7 @@ pub(crate) struct Workflow {
     /// Its name on the wire.
     name: String,
     version: u32,
-    ident: Ident,
+    pub(crate) ident: Ident,
     params: Vec<Param>,
     output: ReturnType,
     /// Its `cfg` and `doc` attributes.

@@ -82,6 +82,8 @@ pub mod code {
     pub const ANSWER_LOST: &str = "answer_lost";
     /// The encoded state exceeds its limit.
     pub const STATE_TOO_LARGE: &str = "state_too_large";
+    /// The stored data have a newer version than the code, or a write would delete a field that the code does not know.
+    pub const STATE_TOO_NEW: &str = "state_too_new";
     /// A queue message exceeds its limit.
     pub const MESSAGE_TOO_LARGE: &str = "message_too_large";
     /// The actor's durable queues have reached their maximum of messages, or its KV store its maximum size.

@@ -97,6 +97,29 @@ impl Key {
         &self.0
     }
 
+    /// The serialized form, the inverse of [`Key::parse`]. No two keys have the same one. Commands, routes and logs use it.
+    pub fn escaped(&self) -> String {
+        if self.0.is_empty() {
+            return "/".to_owned();
+        }
+        let mut text = String::with_capacity(self.serialized_len());
+        for (index, component) in self.0.iter().enumerate() {
+            if index > 0 {
+                text.push('/');
+            }
+            if component.is_empty() {
+                text.push_str("\\0");
+            }
+            for c in component.chars() {
+                if c == '\\' || c == '/' {
+                    text.push('\\');
+                }
+                text.push(c);
+            }
+        }
+        text
+    }
+
     /// Parses the serialized form: components joined by `/`, with `\` as escape character and `\0` for an empty
     /// component.
     pub fn parse(text: &str) -> Result<Self, KeyError> {
@@ -178,27 +201,13 @@ fn first_in_url(text: &str) -> (String, Option<&str>) {
     (component, text.get(end + 1..))
 }
 
-/// The serialized form, the inverse of [`Key::parse`].
+/// A key of one component is that text, which addresses the same actor again. Any other key is [`Key::escaped`].
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.0.is_empty() {
-            return f.write_str("/");
+        match &self.0[..] {
+            [only] => f.write_str(only),
+            _ => f.write_str(&self.escaped()),
         }
-        for (index, component) in self.0.iter().enumerate() {
-            if index > 0 {
-                f.write_str("/")?;
-            }
-            if component.is_empty() {
-                f.write_str("\\0")?;
-            }
-            for c in component.chars() {
-                if c == '\\' || c == '/' {
-                    f.write_str("\\")?;
-                }
-                write!(f, "{c}")?;
-            }
-        }
-        Ok(())
     }
 }
 
@@ -263,17 +272,26 @@ mod tests {
 
     #[test]
     fn serialized_keys_are_those_the_clients_write() {
-        assert_eq!(key(&[]).to_string(), "/");
-        assert_eq!(key(&["room", "a/b"]).to_string(), r"room/a\/b");
+        assert_eq!(key(&[]).escaped(), "/");
+        assert_eq!(key(&["room", "a/b"]).escaped(), r"room/a\/b");
         assert_eq!(
-            key(&["k", "a/b", "", r"c\d", "e,f"]).to_string(),
+            key(&["k", "a/b", "", r"c\d", "e,f"]).escaped(),
             r"k/a\/b/\0/c\\d/e,f"
         );
         assert_eq!(
             Key::parse(r"k/a\/b/\0/c\\d/e,f").unwrap(),
             key(&["k", "a/b", "", r"c\d", "e,f"])
         );
-        assert_eq!(key(&[""]).to_string(), r"\0");
+        assert_eq!(key(&[""]).escaped(), r"\0");
+    }
+
+    #[test]
+    fn a_key_of_one_component_prints_as_it_is() {
+        for text in ["ann", r"CORP\sam", "acme/eu", "/", "", r"\0"] {
+            assert_eq!(key(&[text]).to_string(), text);
+        }
+        assert_eq!(key(&[r"CORP\sam"]).escaped(), r"CORP\\sam");
+        assert_eq!(key(&["room", "a/b"]).to_string(), r"room/a\/b");
     }
 
     #[test]
@@ -339,8 +357,8 @@ mod tests {
         #[test]
         fn every_key_survives_its_written_forms(parts in prop::collection::vec(r".{0,8}|[,/\\0]{0,4}", 0..6)) {
             let key = Key::new(parts).unwrap();
-            prop_assert_eq!(key.serialized_len(), key.to_string().len());
-            prop_assert_eq!(&Key::parse(&key.to_string()).unwrap(), &key);
+            prop_assert_eq!(key.serialized_len(), key.escaped().len());
+            prop_assert_eq!(&Key::parse(&key.escaped()).unwrap(), &key);
             prop_assert_eq!(Key::parse_in_url(&key.in_url()).unwrap(), key);
         }
     }

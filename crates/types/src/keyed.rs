@@ -206,7 +206,7 @@ pub fn request_id(target: &Target, text: &str) -> RequestId {
 
 /// As [`request_id`], for a target by key. Owners also use it for calls by id.
 pub fn request_id_by_key(namespace: &str, name: &str, key: &Key, text: &str) -> RequestId {
-    derive(&format!("{namespace}\0{name}\0{key}"), text)
+    derive(&format!("{namespace}\0{name}\0{}", key.escaped()), text)
 }
 
 fn derive(actor: &str, text: &str) -> RequestId {

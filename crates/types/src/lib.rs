@@ -13,6 +13,7 @@ mod error;
 pub mod find;
 mod homes;
 pub mod hosted;
+mod http_status;
 mod ids;
 mod info;
 mod key;
@@ -44,6 +45,7 @@ pub use conn::{
 pub use engine_error::delays_work;
 pub use error::{ActorError, CallError, Reaction, code, group};
 pub use homes::{CopiesSlot, Grant, Homes, RegionHint};
+pub use http_status::http_status;
 pub use ids::{
     ActorId, ActorIdError, ClusterId, Epoch, Incarnation, NodeId, RegionId, RequestId, SessionId, ShardId,
     Slot, Version,

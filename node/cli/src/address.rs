@@ -94,7 +94,7 @@ fn printed_key(text: &str) -> Option<Key> {
     }
     Key::parse(&(plain + rest))
         .ok()
-        .filter(|key| visible(&key.to_string()) == visible(text))
+        .filter(|key| visible(&key.escaped()) == visible(text))
 }
 
 /// What the words of a user may mean.
@@ -116,7 +116,7 @@ pub(crate) struct Actor {
 /// The path that lists the actor with this name.
 pub(crate) fn path_of(name: &Name) -> String {
     let [namespace, actor_type, key] =
-        [&name.namespace, &name.actor_type, &name.key.to_string()].map(|text| percent_encode(text));
+        [&name.namespace, &name.actor_type, &name.key.escaped()].map(|text| percent_encode(text));
     format!("/actors?namespace={namespace}&name={actor_type}&key={key}")
 }
 
@@ -211,7 +211,7 @@ impl Address {
         let Name { actor_type, key, .. } = self.printed.as_ref().unwrap_or(&self.literal);
         Failure::failed(match &self.id {
             Some(id) => format!("there is no actor {id}: check the id and --namespace"),
-            None => format!("there is no {actor_type} with the key {key}"),
+            None => format!("there is no {actor_type} with the key {}", key.escaped()),
         })
     }
 
@@ -239,7 +239,7 @@ impl Address {
             if self.printed.is_some() && !self.literal.key.components().is_empty() {
                 say(&format!(
                     "note: the key is read as one part, which is printed as {}",
-                    visible(&self.literal.key.to_string())
+                    visible(&self.literal.key.escaped())
                 ));
             }
             return Ok(self.literal.clone());
@@ -284,8 +284,8 @@ mod tests {
         #[test]
         fn a_printed_key_is_read_as_the_same_key(parts in proptest::collection::vec("[/\\\\0nu1é \n\u{1b}\u{202e}]{0,7}", 0..4)) {
             let key = Key::new(parts).unwrap();
-            proptest::prop_assert_eq!(printed_key(&visible(&key.to_string())), Some(key.clone()));
-            proptest::prop_assert_eq!(printed_key(&key.to_string()), Some(key));
+            proptest::prop_assert_eq!(printed_key(&visible(&key.escaped())), Some(key.clone()));
+            proptest::prop_assert_eq!(printed_key(&key.escaped()), Some(key));
         }
     }
 }

@@ -66,7 +66,7 @@ impl Purchase {
 
 /// The example has no shop to call. It logs the request, with the idempotency key that names its job.
 async fn shop(request: &'static str, step: Step<Purchase>) -> Result<()> {
-    let key = format!("{request}-{}", (*step).key());
+    let key = format!("{request}-{}", (*step).key().escaped());
     tracing::debug!(target: "clinch::cli::actors::purchase", actor = %step.id(), request, key, "a purchase asks its shop");
     Ok(())
 }

@@ -60,6 +60,24 @@ impl Coerce {
         }
     }
 
+    fn visit_any<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CoerceError> {
+        let this = self.plain();
+        match this.0 {
+            Value::Bool(x) => visitor.visit_bool(x),
+            // JavaScript has only one number type: without a requested type, 5.0 is read as 5.
+            Value::Float(x) if this.integer().is_none() || (x == 0.0 && x.is_sign_negative()) => {
+                visitor.visit_f64(x)
+            }
+            Value::Text(x) => visitor.visit_string(x),
+            Value::Bytes(x) => visitor.visit_byte_buf(x),
+            Value::Null => visitor.visit_unit(),
+            Value::Array(items) => visit_items(items, visitor),
+            Value::Map(entries) => visit_entries(entries, visitor),
+            Value::Integer(_) | Value::Float(_) | Value::Tag(..) => this.visit_integer(visitor),
+            _ => Err(de::Error::invalid_type(this.unexpected(), &visitor)),
+        }
+    }
+
     fn visit_integer<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CoerceError> {
         let this = self.plain();
         match this.integer() {
@@ -152,6 +170,14 @@ macro_rules! integers {
     )*};
 }
 
+macro_rules! plain {
+    ($($method:ident)*) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CoerceError> {
+            self.visit_any(visitor)
+        }
+    )*};
+}
+
 impl<'de> Deserializer<'de> for Coerce {
     type Error = CoerceError;
 
@@ -160,22 +186,11 @@ impl<'de> Deserializer<'de> for Coerce {
         deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128
     }
 
+    plain! { deserialize_bool deserialize_char deserialize_str deserialize_string deserialize_map deserialize_identifier }
+
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CoerceError> {
-        let this = self.plain();
-        match this.0 {
-            Value::Bool(x) => visitor.visit_bool(x),
-            // JavaScript has only one number type: without a requested type, 5.0 is read as 5.
-            Value::Float(x) if this.integer().is_none() || (x == 0.0 && x.is_sign_negative()) => {
-                visitor.visit_f64(x)
-            }
-            Value::Text(x) => visitor.visit_string(x),
-            Value::Bytes(x) => visitor.visit_byte_buf(x),
-            Value::Null => visitor.visit_unit(),
-            Value::Array(items) => visit_items(items, visitor),
-            Value::Map(entries) => visit_entries(entries, visitor),
-            Value::Integer(_) | Value::Float(_) | Value::Tag(..) => this.visit_integer(visitor),
-            _ => Err(de::Error::invalid_type(this.unexpected(), &visitor)),
-        }
+        super::trace::buffered();
+        self.visit_any(visitor)
     }
 
     fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CoerceError> {
@@ -281,6 +296,7 @@ impl<'de> Deserializer<'de> for Coerce {
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CoerceError> {
+        super::trace::ignored();
         visitor.visit_unit()
     }
 
@@ -307,10 +323,6 @@ impl<'de> Deserializer<'de> for Coerce {
         visitor: V,
     ) -> Result<V::Value, CoerceError> {
         super::trace::struct_from(&self.0, fields);
-        self.deserialize_any(visitor)
-    }
-
-    serde::forward_to_deserialize_any! {
-        bool char str string map identifier
+        self.visit_any(visitor)
     }
 }

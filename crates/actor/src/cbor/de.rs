@@ -247,9 +247,11 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Inside<V> {
 
     #[inline]
     fn visit_map<A: MapAccess<'de>>(self, access: A) -> Result<V::Value, A::Error> {
-        self.visitor.visit_map(Textual {
-            inner: access,
-            declared: self.fields,
+        trace::in_map(|| {
+            self.visitor.visit_map(Textual {
+                inner: access,
+                declared: self.fields,
+            })
         })
     }
 
@@ -278,9 +280,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Textual<A> {
 
     #[inline]
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, A::Error> {
-        if self.declared {
-            trace::next_field();
-        }
+        trace::next_key(self.declared);
         self.inner.next_key_seed(Textual {
             inner: seed,
             declared: self.declared,

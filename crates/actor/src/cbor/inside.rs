@@ -108,7 +108,8 @@ impl<'de> Deserializer<'de> for MapKey {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CoerceError> {
-        Coerce::new(self.0).deserialize_any(visitor)
+        // A key has no fields, so this leaves no sign of buffering.
+        Coerce::new(self.0).deserialize_identifier(visitor)
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(

@@ -10,12 +10,14 @@ mod any;
 mod coerce;
 mod de;
 mod inside;
+mod read_back;
 mod ser;
 pub(crate) mod skipped;
 mod sorted;
 #[cfg(test)]
 mod tests;
 mod trace;
+pub(crate) mod unknown;
 
 use ciborium::Value;
 use clinch_types::{code, group};
@@ -73,6 +75,16 @@ pub(crate) fn from_slice_strict<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, 
     read(bytes)
 }
 
+/// Whether [`from_slice`] accepts these bytes.
+pub(crate) fn fits<T: DeserializeOwned>(bytes: &[u8]) -> bool {
+    from_slice::<T>(bytes).is_ok()
+}
+
+/// Whether [`from_slice_strict`] accepts these bytes.
+pub(crate) fn fits_strictly<T: DeserializeOwned>(bytes: &[u8]) -> bool {
+    from_slice_strict::<T>(bytes).is_ok()
+}
+
 fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CborError> {
     // ciborium needs a buffer for the longest text. To clear a large one takes longer than to decode most values.
     if bytes.len() <= SHORT
@@ -109,18 +121,8 @@ pub(crate) fn write_to<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) -> R
 /// As [`write_to`], for stored values such as states: refuses a value that could not be decoded as `T` again.
 pub(crate) fn write_kept<T: Serialize + DeserializeOwned>(value: &T, out: &mut Vec<u8>) -> Result<(), Error> {
     let start = out.len();
-    // Decoding costs several times what encoding does, so only values that serde may be unable to read are checked.
-    // Whether serde can read them depends on types that the serializer does not see.
-    if write_bounded(value, out)?.unbuffered.get() {
-        from_slice_strict::<T>(&out[start..]).map_err(|error| {
-            Error::internal(format!(
-                "a {} cannot be decoded again: {error} (serde reads integers of 128 bits and CBOR tags in no tagged, \
-                 untagged or flattened type)",
-                std::any::type_name::<T>()
-            ))
-        })?;
-    }
-    Ok(())
+    let notes = write_bounded(value, out)?;
+    read_back::check::<T>(&out[start..], notes)
 }
 
 fn write_bounded<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) -> Result<ser::Notes, Error> {

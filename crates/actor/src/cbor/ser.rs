@@ -4,7 +4,7 @@
 //! serde expects this form in values that it had to buffer (tagged, untagged and flattened types), and so do JavaScript
 //! clients. ciborium has no option for it, so this wrapper sets it. Everything else is unchanged, including tags.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 
 use serde::ser::{
     Serialize, SerializeMap, SerializeSeq, SerializeStruct, SerializeStructVariant, SerializeTuple,
@@ -30,7 +30,12 @@ pub(super) struct Notes {
     pub(super) unbuffered: Cell<bool>,
     /// The value may nest deeper than [`DEPTH_MAX`].
     pub(super) deep: Cell<bool>,
+    /// The fields with `skip_serializing_if` that were left out, each once.
+    pub(super) left_out: RefCell<Vec<LeftOut>>,
 }
+
+/// A field of a struct or variant: [`Place::owner`], and the address of its name.
+pub(super) type LeftOut = (usize, usize);
 
 /// Where in a value the serializer is.
 #[derive(Clone, Copy)]
@@ -38,6 +43,8 @@ struct Place<'a> {
     notes: &'a Notes,
     /// Collections and variants around the place.
     depth: usize,
+    /// Tells the struct or variant around the place from most others.
+    owner: usize,
 }
 
 impl Place<'_> {
@@ -50,11 +57,38 @@ impl Place<'_> {
         }
         Self { depth, ..self }
     }
+
+    /// The variants of an internally tagged enum all have the enum's name, so the number of fields counts too.
+    #[inline]
+    fn in_struct(self, name: &str, variant: &str, len: usize) -> Self {
+        let owner = name.as_ptr().addr() ^ variant.as_ptr().addr().rotate_left(16) ^ len.rotate_right(8);
+        Self {
+            owner,
+            ..self.deeper()
+        }
+    }
+
+    fn leave_out(self, name: &'static str) {
+        let (field, mut left_out) = (
+            (self.owner, name.as_ptr().addr()),
+            self.notes.left_out.borrow_mut(),
+        );
+        if !left_out.contains(&field) {
+            left_out.push(field);
+        }
+    }
 }
 
 impl<'a, T> Textual<'a, T> {
     pub(super) fn outermost(inner: T, notes: &'a Notes) -> Self {
-        Self::new(inner, Place { notes, depth: 0 })
+        Self::new(
+            inner,
+            Place {
+                notes,
+                depth: 0,
+                owner: 0,
+            },
+        )
     }
 
     #[inline]
@@ -130,10 +164,24 @@ impl<'a, S: Serializer> Serializer for Textual<'a, S> {
         serialize_tuple -> SerializeTuple(len: usize);
         serialize_tuple_struct -> SerializeTupleStruct(name: &'static str, len: usize);
         serialize_map -> SerializeMap(len: Option<usize>);
-        serialize_struct -> SerializeStruct(name: &'static str, len: usize);
-        serialize_struct_variant -> SerializeStructVariant(
-            name: &'static str, index: u32, variant: &'static str, len: usize
-        );
+    }
+
+    #[inline]
+    fn serialize_struct(self, name: &'static str, len: usize) -> Result<Self::SerializeStruct, S::Error> {
+        let inner = self.inner.serialize_struct(name, len)?;
+        Ok(Textual::new(inner, self.place.in_struct(name, name, len)))
+    }
+
+    #[inline]
+    fn serialize_struct_variant(
+        self,
+        name: &'static str,
+        index: u32,
+        variant: &'static str,
+        len: usize,
+    ) -> Result<Self::SerializeStructVariant, S::Error> {
+        let inner = self.inner.serialize_struct_variant(name, index, variant, len)?;
+        Ok(Textual::new(inner, self.place.in_struct(name, variant, len)))
     }
 
     #[inline]
@@ -192,7 +240,7 @@ impl<'a, S: Serializer> Serializer for Textual<'a, S> {
 }
 
 macro_rules! collections {
-    ($($collection:ident { $($method:ident($($key:ident)?);)* })*) => {$(
+    ($($collection:ident { $($method:ident($($key:ident)?);)* } $(and $skip:ident)?,)*) => {$(
         impl<C: $collection> $collection for Textual<'_, C> {
             type Ok = C::Ok;
             type Error = C::Error;
@@ -208,6 +256,13 @@ macro_rules! collections {
                 }
             )*
 
+            $(
+                fn $skip(&mut self, key: &'static str) -> Result<(), C::Error> {
+                    self.place.leave_out(key);
+                    self.inner.$skip(key)
+                }
+            )?
+
             #[inline]
             fn end(self) -> Result<C::Ok, C::Error> {
                 self.inner.end()
@@ -217,11 +272,11 @@ macro_rules! collections {
 }
 
 collections! {
-    SerializeSeq { serialize_element(); }
-    SerializeTuple { serialize_element(); }
-    SerializeTupleStruct { serialize_field(); }
-    SerializeTupleVariant { serialize_field(); }
-    SerializeMap { serialize_key(); serialize_value(); }
-    SerializeStruct { serialize_field(key); }
-    SerializeStructVariant { serialize_field(key); }
+    SerializeSeq { serialize_element(); },
+    SerializeTuple { serialize_element(); },
+    SerializeTupleStruct { serialize_field(); },
+    SerializeTupleVariant { serialize_field(); },
+    SerializeMap { serialize_key(); serialize_value(); },
+    SerializeStruct { serialize_field(key); } and skip_field,
+    SerializeStructVariant { serialize_field(key); } and skip_field,
 }

@@ -34,7 +34,13 @@ pub(crate) fn list_items(bytes: &[u8]) -> Vec<Vec<u8>> {
     items
 }
 
-fn encoded(value: &Value) -> Option<Vec<u8>> {
+/// The encoding of a value with sorted maps.
+pub(super) fn sorted(mut value: Value) -> Vec<u8> {
+    sort(&mut value);
+    encoded(&value).unwrap_or_default()
+}
+
+pub(super) fn encoded(value: &Value) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     ciborium::into_writer(value, &mut bytes).ok().map(|()| bytes)
 }

@@ -5,10 +5,10 @@
 //! Not here: what the observations mean for a state (`skipped`).
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Most skipped fields that one trace keeps.
-const SKIPPED_MAX: usize = 32;
+/// Most skipped fields that are named.
+const LISTED_MAX: usize = 32;
 /// Characters that are kept of the name of a field.
 const NAME_MAX: usize = 64;
 
@@ -33,6 +33,50 @@ impl Signs {
         has_ignored: false,
         has_buffered: false,
     };
+
+    pub(super) fn is_any(self) -> bool {
+        self.has_ignored || self.has_buffered
+    }
+}
+
+/// Skipped fields by their paths, such as `address.zip`. Positions in lists and keys of maps are left out.
+pub(super) type Skipped = BTreeMap<String, Field>;
+
+/// All skipped fields with one path.
+#[derive(Clone)]
+pub(super) struct Field {
+    /// The end of the path.
+    pub(super) name: String,
+    pub(super) places: BTreeSet<Place>,
+}
+
+impl Field {
+    pub(super) fn named(name: String) -> Self {
+        let places = BTreeSet::new();
+        Self { name, places }
+    }
+}
+
+/// Where a field is in a value that is a map, by the position of an entry.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Place {
+    Entry(usize),
+    Inside(usize),
+}
+
+impl Place {
+    pub(super) fn at(entry: usize, depth: usize) -> Self {
+        if depth == 1 {
+            Self::Entry(entry)
+        } else {
+            Self::Inside(entry)
+        }
+    }
+}
+
+/// The paths of the first skipped fields.
+pub(super) fn listed(skipped: &Skipped) -> Vec<String> {
+    skipped.keys().take(LISTED_MAX).cloned().collect()
 }
 
 /// What one decoding has met.
@@ -40,8 +84,11 @@ impl Signs {
 pub(super) struct Trace {
     /// The structs that are being decoded, outermost first.
     open: Vec<Struct>,
-    /// The paths of the skipped fields, such as `address.zip`. Positions in lists and keys of maps are left out.
-    pub(super) skipped: BTreeSet<String>,
+    /// The number of maps that are being decoded.
+    depth: usize,
+    /// The number of keys that the outermost map was asked for.
+    keys: usize,
+    pub(super) skipped: Skipped,
     /// The fields of all structs that were decoded.
     pub(super) declared: BTreeSet<&'static str>,
     /// The path of the field whose value could not be decoded.
@@ -60,10 +107,11 @@ impl Trace {
         names.join(".")
     }
 
-    fn skip(&mut self, path: String) {
-        if self.skipped.len() < SKIPPED_MAX {
-            self.skipped.insert(path);
-        }
+    fn skip(&mut self, path: String, name: String) {
+        let field = self.skipped.entry(path).or_insert_with(|| Field::named(name));
+        field
+            .places
+            .insert(Place::at(self.keys.saturating_sub(1), self.depth));
     }
 }
 
@@ -132,11 +180,21 @@ fn end_struct(has_failed: bool) {
     });
 }
 
-/// The next text is the name of a field.
+/// Decodes a map, or the entries of a struct.
 #[inline]
-pub(super) fn next_field() {
+pub(super) fn in_map<T>(decode: impl FnOnce() -> T) -> T {
+    if_tracing(|trace| trace.depth += 1);
+    let decoded = decode();
+    if_tracing(|trace| trace.depth -= 1);
+    decoded
+}
+
+/// The next value is a key. `is_field`: it is the name of a field.
+#[inline]
+pub(super) fn next_key(is_field: bool) {
     if_tracing(|trace| {
-        if let Some(open) = trace.open.last_mut() {
+        trace.keys += usize::from(trace.depth == 1);
+        if let Some(open) = trace.open.last_mut().filter(|_| is_field) {
             open.at = None;
         }
     });
@@ -171,7 +229,7 @@ pub(super) fn ignored() {
         if let Some(Struct { fields, at: Some(at) }) = trace.open.last()
             && !fields.iter().any(|field| short(field) == *at)
         {
-            trace.skip(trace.path());
+            trace.skip(trace.path(), at.clone());
         }
     });
 }
@@ -182,7 +240,7 @@ pub(super) fn struct_from(value: &ciborium::Value, fields: &[&str]) {
         let names = value.as_map().into_iter().flatten();
         for name in names.filter_map(|(name, _)| name.as_text()) {
             if !fields.contains(&name) {
-                trace.skip(short(name));
+                trace.skip(short(name), short(name));
             }
         }
     });

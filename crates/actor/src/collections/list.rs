@@ -111,13 +111,15 @@ impl<T: Serialize + DeserializeOwned> List<T> {
         }
         let mut chunk = older_chunk(list, &head, index)?.unwrap_or(head.newest);
         let item = chunk.item(index).ok_or_else(|| damaged(list))?;
-        list.decode(format_args!("item {index}"), item).map(Some)
+        list.read(&index.to_be_bytes(), format_args!("item {index}"), item)
+            .map(Some)
     }
 
     /// Replaces the item with this index.
     ///
     /// # Errors
-    /// `kv.no_such_index` when there is no such item. Otherwise as [`List::push`].
+    /// `kv.no_such_index` when there is no such item. `actor.state_too_new` when this turn has read the stored item, and `T` lacks
+    /// one of its fields. Otherwise as [`List::push`].
     pub fn set(&self, index: u64, item: &T) -> Result<(), Error> {
         let (list, mut head) = (&self.entries, head(&self.entries)?);
         let indexes = head.indexes();
@@ -128,7 +130,8 @@ impl<T: Serialize + DeserializeOwned> List<T> {
         }
         let mut older = older_chunk(list, &head, index)?;
         let chunk = older.as_mut().unwrap_or(&mut head.newest);
-        *chunk.item(index).ok_or_else(|| damaged(list))? = list.encode(item)?;
+        let stored = chunk.item(index).ok_or_else(|| damaged(list))?;
+        *stored = list.encode_over(&index.to_be_bytes(), Some(stored), item)?;
         write(list, head, older)
     }
 
@@ -151,7 +154,11 @@ impl<T: Serialize + DeserializeOwned> List<T> {
         };
         self.entries
             .items(Unread::new(&self.entries, start..end), |list, entry| {
-                list.decode(format_args!("item {}", index_in(&entry.key)), &entry.value)
+                list.read(
+                    &entry.key,
+                    format_args!("item {}", index_in(&entry.key)),
+                    &entry.value,
+                )
             })
     }
 }

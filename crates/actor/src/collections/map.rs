@@ -62,9 +62,9 @@ impl<K: MapKey, V: Serialize + DeserializeOwned> Map<K, V> {
     /// # Errors
     /// When the key exceeds its limit, the store cannot be read, or the value does not fit `V`.
     pub fn get(&self, key: impl AsMapKey<K>) -> Result<Option<V>, Error> {
-        let bytes = self.entries.get(&encoded(&key))?;
-        bytes
-            .map(|bytes| self.entries.decode("a value", &bytes))
+        let (map, key) = (&self.entries, encoded(&key));
+        map.get(&key)?
+            .map(|bytes| map.read(&key, "a value", &bytes))
             .transpose()
     }
 
@@ -79,11 +79,13 @@ impl<K: MapKey, V: Serialize + DeserializeOwned> Map<K, V> {
     /// Stores a value under a key, in place of the one that is there.
     ///
     /// # Errors
-    /// In an action without `self`, or when the key, the value or the turn's effects exceed their limit.
+    /// In an action without `self`, or when the key, the value or the turn's effects exceed their limit. `actor.state_too_new` when
+    /// this turn has read the stored value, and `V` lacks one of its fields.
     pub fn insert(&self, key: impl AsMapKey<K>, value: &V) -> Result<(), Error> {
         let (map, key) = (&self.entries, encoded(&key));
-        let mut effects = vec![map.put(&key, map.encode(value)?)?];
-        if map.get(&key)?.is_none() {
+        let old = map.get(&key)?;
+        let mut effects = vec![map.put(&key, map.encode_over(&key, old.as_ref(), value)?)?];
+        if old.is_none() {
             effects.push(map.put(&[], map.encode(&(self.len()? + 1))?)?);
         }
         map.write(effects)
@@ -149,5 +151,5 @@ fn read<K: MapKey, V: DeserializeOwned>(map: &Entries, entry: KvEntry) -> Result
     let key = K::read_key(&mut rest).filter(|_| rest.is_empty());
     let key = key
         .ok_or_else(|| Error::internal(format!("a key of {map} is not a {}", std::any::type_name::<K>())))?;
-    Ok((key, map.decode("a value", &entry.value)?))
+    Ok((key, map.read(&entry.key, "a value", &entry.value)?))
 }

@@ -22,6 +22,7 @@ pub use self::key::{AsMapKey, MapKey, MapPrefix};
 pub use self::list::List;
 pub use self::map::Map;
 use crate::context::kv::{RESERVED, after_prefix};
+use crate::context::partial_reads;
 use crate::context::turn::Effect;
 use crate::{ActionKind, Ctx, Error, Kv, KvEntry, KvIter, Turn, cbor};
 
@@ -120,6 +121,36 @@ impl Entries {
                 std::any::type_name::<T>()
             ))
         })
+    }
+
+    /// As [`Entries::decode`], for an item that the turn may write again.
+    fn read<T: DeserializeOwned>(
+        &self,
+        item: &[u8],
+        what: impl std::fmt::Display,
+        bytes: &[u8],
+    ) -> Result<T, Error> {
+        let place = (self.kind, &self.name, item);
+        partial_reads::read(&self.turn, place, cbor::fits_strictly::<T>, || {
+            self.decode(what, bytes)
+        })
+    }
+
+    /// As [`Entries::encode`], for a value that replaces `old`.
+    fn encode_over<T: Serialize + DeserializeOwned>(
+        &self,
+        item: &[u8],
+        old: Option<&Bytes>,
+        value: &T,
+    ) -> Result<Bytes, Error> {
+        let (new, place) = (self.encode(value)?, (self.kind, &self.name, item));
+        partial_reads::check_write(
+            &self.turn,
+            (place, format_args!("an item of {self}")),
+            || Ok(old),
+            &new,
+        )?;
+        Ok(new)
     }
 
     /// The entries from `start` (included) to `end` (excluded; `None` is the end of the collection), without the head.

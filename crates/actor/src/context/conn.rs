@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::partial_reads;
 use super::turn::Effect;
 use crate::{Actor, Audience, Body, ConnOp, EmittedBy, Error, EventOut, Turn, cbor};
 
@@ -177,6 +178,12 @@ impl<A: Actor> Conn<A> {
     /// # Errors
     /// An internal error when the stored state does not fit the current type.
     pub fn state(&self) -> Result<A::ConnState, Error> {
+        let (bytes, fits) = (self.encoded_state(), cbor::fits_strictly::<A::ConnState>);
+        partial_reads::read(&self.turn, self.seat.id, fits, || cbor::from_slice_strict(&bytes))
+            .map_err(|error| Error::internal(format!("the state of connection {}: {error}", self.seat.id)))
+    }
+
+    fn encoded_state(&self) -> Bytes {
         let own = self.turn.peek(|effects| {
             let mut changes = effects.conns.iter().rev();
             changes.find_map(|op| match op {
@@ -184,9 +191,7 @@ impl<A: Actor> Conn<A> {
                 _ => None,
             })
         });
-        let bytes = own.unwrap_or_else(|| self.seat.state.clone());
-        cbor::from_slice_strict(&bytes)
-            .map_err(|error| Error::internal(format!("the state of connection {}: {error}", self.seat.id)))
+        own.unwrap_or_else(|| self.seat.state.clone())
     }
 
     /// Replaces the connection state.
@@ -194,8 +199,9 @@ impl<A: Actor> Conn<A> {
     /// # Errors
     /// When the value cannot be serialized or exceeds 64 KiB, or the turn's effects exceed their limit.
     pub fn set_state(&self, state: &A::ConnState) -> Result<(), Error> {
-        let state = encode_state(state)?.into();
-        let conn = self.seat.id;
+        let (conn, state) = (self.seat.id, Bytes::from(encode_state(state)?));
+        let old = || Ok(Some(self.encoded_state()));
+        partial_reads::check_write(&self.turn, (conn, "the state of a connection"), old, &state)?;
         self.turn.record(Effect::Conn(ConnOp::State { conn, state }))
     }
 

@@ -80,7 +80,7 @@ impl<A> Ctx<A> {
             let type_name = std::any::type_name::<K>();
             Error::internal(format!(
                 "the key {} of this actor does not fit {type_name}",
-                self.key()
+                self.key().escaped()
             ))
         })
     }

@@ -11,6 +11,7 @@ use clinch_types::{group, limits};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::partial_reads;
 use super::turn::Effect;
 use crate::{Error, KvIter, Turn, cbor};
 
@@ -41,7 +42,9 @@ impl KvEntry {
     /// # Errors
     /// `actor.invalid_request` when the value does not fit `T`.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, Error> {
-        cbor::decode("the KV value", &self.value)
+        partial_reads::read_listed(&self.value, cbor::fits::<T>, || {
+            cbor::decode("the KV value", &self.value)
+        })
     }
 }
 
@@ -77,9 +80,13 @@ impl<'a> Kv<'a> {
     /// # Errors
     /// When the key exceeds its limit, the store cannot be read, or the value does not fit `T`.
     pub fn get<T: DeserializeOwned>(&self, key: impl AsRef<[u8]>) -> Result<Option<T>, Error> {
-        self.get_bytes(key)?
-            .map(|bytes| cbor::decode("the KV value", &bytes))
-            .transpose()
+        let key = key.as_ref();
+        let read = |bytes: Bytes| {
+            partial_reads::read(self.turn, key, cbor::fits::<T>, || {
+                cbor::decode("the KV value", &bytes)
+            })
+        };
+        self.get_bytes(key)?.map(read).transpose()
     }
 
     /// Reads a value as bytes.
@@ -111,9 +118,12 @@ impl<'a> Kv<'a> {
     /// Writes a value of any serializable type.
     ///
     /// # Errors
-    /// When the key, the encoded value or the turn's effects exceed their limit.
+    /// When the key, the encoded value or the turn's effects exceed their limit. `actor.state_too_new` when this turn has read the
+    /// stored value with a type that lacks one of its fields, and the new value lacks it too.
     pub fn put<T: Serialize + ?Sized>(&self, key: impl AsRef<[u8]>, value: &T) -> Result<(), Error> {
-        self.put_bytes(key, cbor::to_vec(value)?)
+        let (key, value) = (key.as_ref(), cbor::to_vec(value)?);
+        partial_reads::check_write(self.turn, (key, "a KV value"), || self.get_bytes(key), &value)?;
+        self.put_bytes(key, value)
     }
 
     /// Writes bytes.
@@ -176,41 +186,33 @@ impl<'a> Kv<'a> {
     /// All entries whose keys start with `prefix`, in key order or with `rev` backwards. The iterator reads them page by page, however
     /// many there are. The returned keys do not include the prefix.
     pub fn iter(&self, prefix: impl AsRef<[u8]>) -> KvIter {
+        partial_reads::lists(self.turn);
         KvIter::of_prefix(self.turn.clone(), prefix.as_ref())
     }
 
-    /// Lists the first entries whose keys start with `prefix`, at most [`KV_LIST_MAX`]. If there are more, it logs a warning: use
-    /// [`Kv::iter`] then. The returned keys do not include the prefix.
+    /// Lists all entries whose keys start with `prefix`. The returned keys do not include the prefix.
     ///
     /// # Errors
-    /// When the prefix exceeds the limit of keys or the store cannot be read.
+    /// `kv.range_too_large` when there are more than [`KV_LIST_MAX`]: use [`Kv::iter`]. When the prefix exceeds the limit of keys or the
+    /// store cannot be read.
     pub fn list(&self, prefix: impl AsRef<[u8]>) -> Result<Vec<KvEntry>, Error> {
         let prefix = prefix.as_ref();
         check_key(prefix)?;
         let end = after_prefix(prefix);
         let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let mut entries = self.scan(Bound::Included(prefix), end, KV_LIST_MAX + 1, false)?;
-        if entries.len() > KV_LIST_MAX {
-            entries.pop();
-            let actor = &self.turn.actor;
-            tracing::warn!(
-                actor = %actor.id,
-                name = %actor.name,
-                code = self.turn.what,
-                "`kv().list` has returned only the first {KV_LIST_MAX} entries, and there are more: `kv().iter` reads all"
-            );
-        }
+        let mut entries = self.listing(Bound::Included(prefix), end, usize::MAX, false)?;
         for entry in &mut entries {
             entry.key.drain(..prefix.len());
         }
         Ok(entries)
     }
 
-    /// Lists entries with keys from `start` (included) to `end` (excluded), at most `limit` and [`KV_LIST_MAX`]. In key
+    /// Lists entries with keys from `start` (included) to `end` (excluded), at most `limit`. In key
     /// order, or with `reverse` from the last entry backwards.
     ///
     /// # Errors
-    /// When a bound exceeds the limit of keys or the store cannot be read.
+    /// `kv.range_too_large` when that would be more than [`KV_LIST_MAX`]. When a bound exceeds the limit of keys or the store cannot
+    /// be read.
     pub fn list_range(
         &self,
         start: impl AsRef<[u8]>,
@@ -221,12 +223,25 @@ impl<'a> Kv<'a> {
         let (start, end) = (start.as_ref(), end.as_ref());
         check_key(start)?;
         check_key(end)?;
-        self.scan(
-            Bound::Included(start),
-            Bound::Excluded(end),
-            limit.min(KV_LIST_MAX),
-            reverse,
-        )
+        self.listing(Bound::Included(start), Bound::Excluded(end), limit, reverse)
+    }
+
+    /// As [`Kv::scan`], for the application. It never returns a part of what was asked for.
+    fn listing(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+        reverse: bool,
+    ) -> Result<Vec<KvEntry>, Error> {
+        partial_reads::lists(self.turn);
+        let entries = self.scan(start, end, limit.min(KV_LIST_MAX + 1), reverse)?;
+        if entries.len() > KV_LIST_MAX {
+            let message =
+                format!("the listing has more than {KV_LIST_MAX} entries: `kv().iter` reads any number");
+            return Err(Error::new(group::KV, "range_too_large", message));
+        }
+        Ok(entries)
     }
 
     /// Deletes all keys from `start` (included) to `end` (excluded). Returns how many there were.

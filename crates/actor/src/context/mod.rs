@@ -12,6 +12,7 @@ pub(crate) mod kv_iter;
 pub(crate) mod leases;
 pub(crate) mod life;
 pub(crate) mod meta;
+pub(crate) mod partial_reads;
 pub(crate) mod queue;
 pub(crate) mod queue_search;
 pub(crate) mod region;

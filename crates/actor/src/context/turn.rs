@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::causes::Causes;
 use super::effects::EFFECTS_MAX;
+use super::partial_reads::PartialReads;
 use crate::database::{PageStore, PagesOut};
 use crate::trace::TurnSpans;
 use crate::trouble::{Awaited, Troubles};
@@ -283,6 +284,7 @@ struct Ledger {
     attempt: Option<(u64, Arc<StepCalls>)>,
     causes: Option<Box<Causes>>,
     awaited: Option<Box<Awaited>>,
+    partial_reads: Option<Box<PartialReads>>,
 }
 
 /// One recorded effect.
@@ -376,6 +378,10 @@ impl Turn {
 
     pub(crate) fn awaited<T>(&self, work: impl FnOnce(&mut Option<Box<Awaited>>) -> T) -> T {
         work(&mut self.ledger.lock().awaited)
+    }
+
+    pub(super) fn partial_reads<T>(&self, work: impl FnOnce(&mut Option<Box<PartialReads>>) -> T) -> T {
+        work(&mut self.ledger.lock().partial_reads)
     }
 
     pub(super) fn own_cause(&self) -> Option<RequestId> {
@@ -611,7 +617,7 @@ impl Turn {
             "turn",
             actor = %self.actor.id,
             name = %self.actor.name,
-            key = %self.actor.key,
+            key = %self.actor.key.escaped(),
             request = %self.request,
             shard = %self.actor.shard,
         )

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use clinch_types::HttpRequest;
 
-use crate::{Access, ActorOptions, Body, BoxFuture, ConnHooks, ConnSeat, Error, Frame, Turn};
+use crate::{Access, ActorOptions, Body, BoxFuture, ConnHooks, ConnSeat, Error, Frame, Turn, UnknownFields};
 
 /// An actor's state. During an exclusive turn or a hook it is the only reference.
 pub type StateArc = Arc<dyn Any + Send + Sync>;
@@ -109,11 +109,16 @@ pub trait ActorType: Send + Sync + 'static {
     /// # Errors
     /// Names both versions when the state is newer than the code, or the field that does not fit.
     fn decode(&self, version: u32, bytes: &[u8]) -> Result<StateArc, Error>;
-    /// As [`ActorType::decode`]. Also returns the paths of the stored fields that the type skips. What `migrate` skips is its own choice.
+    /// As [`ActorType::decode`]. Also returns the stored fields that the type skips, unless the state has an older version: the higher
+    /// version declares that they are removed.
     ///
     /// # Errors
     /// As [`ActorType::decode`].
-    fn decode_checked(&self, version: u32, bytes: &[u8]) -> Result<(StateArc, Vec<String>), Error>;
+    fn decode_checked(&self, version: u32, bytes: &[u8]) -> Result<(StateArc, Option<UnknownFields>), Error>;
+    /// Whether the operator allows writes that delete stored fields which the code does not know.
+    fn drops_unknown_fields(&self) -> bool;
+    /// The same type, with that permission.
+    fn dropping_unknown_fields(&self) -> Arc<dyn ActorType>;
     /// Decodes a state written by hand, with the coercion of arguments.
     ///
     /// # Errors

@@ -6,6 +6,8 @@ use crate::{Error, IntoActionError};
 pub trait Fallible {
     /// The success type.
     type Value;
+    /// The error type, as written.
+    type Error;
 
     /// The value, or the error as it leaves an action.
     ///
@@ -16,6 +18,7 @@ pub trait Fallible {
 
 impl<T, E: IntoActionError> Fallible for Result<T, E> {
     type Value = T;
+    type Error = E;
 
     fn into_value(self) -> Result<T, Error> {
         self.map_err(E::into_action_error)

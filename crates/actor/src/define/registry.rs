@@ -157,6 +157,13 @@ impl Registry {
         self
     }
 
+    /// Lets this actor type delete stored fields that it does not know. Returns whether the type is registered.
+    #[doc(hidden)]
+    pub fn drop_unknown_fields(&mut self, name: &str) -> bool {
+        let found = Arc::make_mut(&mut self.0).types.get_mut(name);
+        found.map(|kind| *kind = kind.dropping_unknown_fields()).is_some()
+    }
+
     /// Checks the registry.
     ///
     /// # Errors

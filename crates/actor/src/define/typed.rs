@@ -16,7 +16,7 @@ use crate::context::turn::Effect;
 use crate::trace::CodeSpan;
 use crate::{
     Access, ActionInfo, Actor, ActorOptions, ActorType, Any, Args, BoxFuture, ConnHooks, ConnSeat, Ctx,
-    Error, Frame, Hook, Input, Spec, StateArc, Turn, UnreadArguments, cbor, raw_http,
+    Error, Frame, Hook, Input, Spec, StateArc, Turn, UnknownFields, UnreadArguments, cbor, raw_http,
 };
 
 /// A typed actor as an [`ActorType`].
@@ -24,6 +24,7 @@ pub struct TypeOf<A: Actor> {
     spec: Arc<Spec<A>>,
     index: BTreeMap<&'static str, usize>,
     options: ActorOptions,
+    drops_unknown_fields: bool,
 }
 
 impl<A: Actor> TypeOf<A> {
@@ -59,6 +60,7 @@ impl<A: Actor> TypeOf<A> {
             spec: Arc::new(spec),
             index,
             options,
+            drops_unknown_fields: false,
         })
     }
 
@@ -71,26 +73,26 @@ impl<A: Actor> TypeOf<A> {
         &self,
         version: u32,
         bytes: &[u8],
-        read: impl FnOnce(&[u8]) -> Result<(A, Vec<String>), cbor::CborError>,
-    ) -> Result<(StateArc, Vec<String>), Error> {
+        read: impl FnOnce(&[u8]) -> Result<(A, Option<UnknownFields>), cbor::CborError>,
+    ) -> Result<(StateArc, Option<UnknownFields>), Error> {
         let (name, ours) = (A::NAME, A::VERSION);
         if version > ours {
             let message =
                 format!("the state of {name} has version {version}, this node's code has version {ours}");
-            return Err(Error::new(group::ACTOR, "state_too_new", message));
+            return Err(Error::new(group::ACTOR, code::STATE_TOO_NEW, message));
         }
-        let (state, skipped) = match self.spec.migrate {
+        let (state, unknown) = match self.spec.migrate {
             Some(migrate) if version < ours => {
                 let state = migrate(version, bytes).map_err(|e| {
                     Error::internal(format!("migrating {name} from version {version} to {ours}: {e}"))
                 })?;
-                (state, Vec::new())
+                (state, None)
             }
             _ => read(bytes).map_err(|e| {
                 Error::internal(format!("reading the state of {name}, version {version}: {e}"))
             })?,
         };
-        Ok((Arc::new(state), skipped))
+        Ok((Arc::new(state), unknown.filter(|_| version == ours)))
     }
 
     /// Runs work on the state in an exclusive turn that starts and ends with it.
@@ -262,12 +264,26 @@ impl<A: Actor> ActorType for TypeOf<A> {
     }
 
     fn decode(&self, version: u32, bytes: &[u8]) -> Result<StateArc, Error> {
-        let read = |bytes: &[u8]| Ok((cbor::from_slice_strict(bytes)?, Vec::new()));
+        let read = |bytes: &[u8]| Ok((cbor::from_slice_strict(bytes)?, None));
         Ok(self.decode_with(version, bytes, read)?.0)
     }
 
-    fn decode_checked(&self, version: u32, bytes: &[u8]) -> Result<(StateArc, Vec<String>), Error> {
-        self.decode_with(version, bytes, cbor::skipped::read)
+    fn decode_checked(&self, version: u32, bytes: &[u8]) -> Result<(StateArc, Option<UnknownFields>), Error> {
+        let read = |bytes: &[u8]| cbor::unknown::read(bytes, A::NAME, self.drops_unknown_fields);
+        self.decode_with(version, bytes, read)
+    }
+
+    fn drops_unknown_fields(&self) -> bool {
+        self.drops_unknown_fields
+    }
+
+    fn dropping_unknown_fields(&self) -> Arc<dyn ActorType> {
+        Arc::new(Self {
+            spec: self.spec.clone(),
+            index: self.index.clone(),
+            options: self.options.clone(),
+            drops_unknown_fields: true,
+        })
     }
 
     fn decode_by_hand(&self, bytes: &[u8]) -> Result<StateArc, Error> {

@@ -7,10 +7,11 @@
 use std::any::{TypeId, type_name};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::marker::PhantomData;
 
 use ts_rs::{Config, TS, TypeVisitor};
 
-use crate::{Any, Event, Registry, RegistryError};
+use crate::{Any, Event, Registry, RegistryError, UserError};
 
 /// Type names that the generated module defines itself. User types cannot have these names.
 const RESERVED: [&str; 3] = ["Registry", "RivetRegistry", "EventOf"];
@@ -255,6 +256,10 @@ impl Types {
         let (name, rust) = (T::ident(&self.config), type_name::<T>());
         let docs = T::docs().unwrap_or_default();
         let text = self.fix_keys(format!("{docs}export {}", T::decl(&self.config)));
+        self.declare_as(name, rust, text);
+    }
+
+    fn declare_as(&mut self, name: String, rust: &'static str, text: String) {
         let failure = if RESERVED.contains(&name.as_str()) {
             TypeScriptError::Reserved { name, rust }
         } else {
@@ -299,9 +304,11 @@ impl ActorTypes<'_> {
             arguments: Vec::new(),
             rest: None,
             result: "void".into(),
+            throws: None,
         });
         let (arguments, result) = (signature.arguments(), signature.result);
-        comment(&mut self.actions, docs);
+        let throws = signature.throws.map(|name| format!(" @throws {{{name}}}"));
+        comment(&mut self.actions, &[docs, throws.as_deref().as_slice()].concat());
         let _ = writeln!(
             self.actions,
             "        {}: (context$: unknown{arguments}) => {result};",
@@ -332,7 +339,64 @@ pub struct Signature<'a> {
     arguments: Vec<(String, String)>,
     rest: Option<(String, String)>,
     result: String,
+    /// The name of its error enum.
+    throws: Option<&'static str>,
 }
+
+/// The code of each variant of an error enum, with the names and types of its fields.
+pub type ErrorVariants = Vec<(&'static str, Vec<(&'static str, String)>)>;
+
+/// A [`UserError`] whose fields all have TypeScript types.
+pub trait ErrorInTypeScript {
+    /// The name of the enum.
+    const NAME: &'static str;
+
+    /// Its variants. Declares the types they refer to.
+    fn variants(types: &mut Types) -> ErrorVariants;
+}
+
+/// The error type of an action. Generated code calls `add_to`, which is the method of [`Untyped`] unless `E` is a [`UserError`].
+pub struct Thrown<E>(pub PhantomData<E>);
+
+impl<E: UserError> Thrown<E> {
+    /// Declares the enum as a union that its `code` narrows.
+    pub fn add_to<'a>(&self, mut signature: Signature<'a>) -> Signature<'a>
+    where
+        E: ErrorInTypeScript,
+    {
+        let mut union = String::new();
+        for (code, fields) in E::variants(signature.types) {
+            let _ = write!(union, "\n  | {{ group: \"user\"; code: {code:?}; message: string");
+            if !fields.is_empty() {
+                let fields = fields
+                    .iter()
+                    .map(|(name, ty)| format!("{}: {ty}", property(name)));
+                let _ = write!(union, "; metadata: {{ {} }}", Vec::from_iter(fields).join("; "));
+            }
+            union.push_str(" }");
+        }
+        let text = format!(
+            "export type {} ={};",
+            E::NAME,
+            if union.is_empty() { " never" } else { &union }
+        );
+        signature
+            .types
+            .declare_as(E::NAME.to_owned(), type_name::<E>(), text);
+        signature.throws = Some(E::NAME);
+        signature
+    }
+}
+
+/// See [`Thrown`].
+pub trait Untyped {
+    /// Adds nothing.
+    fn add_to<'a>(&self, signature: Signature<'a>) -> Signature<'a> {
+        signature
+    }
+}
+
+impl<E> Untyped for Thrown<E> {}
 
 impl Signature<'_> {
     /// Adds the next argument.

@@ -4,6 +4,7 @@
 //! piece of a streamed body waits until everything the actor had executed before that piece is committed.
 
 pub(crate) mod body;
+mod error_response;
 
 use std::future::poll_fn;
 use std::sync::Arc;

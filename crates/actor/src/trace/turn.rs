@@ -77,7 +77,7 @@ impl CodeSpan {
             error.type = Empty,
             actor.id = %turn.actor.id,
             actor.name = %turn.actor.name,
-            actor.key = %turn.actor.key,
+            actor.key = %turn.actor.key.escaped(),
             code,
             request = %turn.request,
             shard = %turn.actor.shard,

@@ -67,7 +67,7 @@ impl fmt::Display for Shown<'_> {
             Target::Id(id) => write!(f, "{id}"),
             Target::Key {
                 namespace, name, key, ..
-            } => write!(f, "{namespace}/{}/{key}", hosted::shown_name(name)),
+            } => write!(f, "{namespace}/{}/{}", hosted::shown_name(name), key.escaped()),
         }
     }
 }

@@ -6,6 +6,7 @@
 
 mod awaited;
 mod lines;
+mod missing_code;
 mod of_turn;
 mod report;
 mod starts;
@@ -23,6 +24,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::awaited::Awaited;
 use self::lines::{Lines, Room};
+pub use self::missing_code::{MissingCode, Needs};
 pub use self::of_turn::{causes_of, is_failure};
 pub use self::report::{Failing, PendingSends, Report, StuckTurn, TypeTroubles};
 pub use self::starts::{FailedStart, FailedStarts};
@@ -169,7 +171,9 @@ pub struct Troubles(Arc<Mutex<State>>);
 struct State {
     types: BTreeMap<String, OfType>,
     stuck: BTreeMap<u64, (Instant, StuckTurn)>,
-    next_stuck: u64,
+    missing_code: BTreeMap<u64, Vec<Failing>>,
+    /// The last key that was given out for `stuck` or `missing_code`.
+    last_number: u64,
     /// By the type of their target.
     sends: BTreeMap<ShardId, Vec<(String, PendingSends)>>,
     lines: Lines,
@@ -253,8 +257,8 @@ impl Troubles {
         };
         let mut state = self.0.lock();
         let room = state.lines.take((&turn.actor.name, action, ""));
-        state.next_stuck += 1;
-        let number = state.next_stuck;
+        state.last_number += 1;
+        let number = state.last_number;
         state.stuck.insert(number, (began, turn.clone()));
         drop(state);
         room.stuck(&turn);
@@ -280,7 +284,10 @@ impl Troubles {
     /// The failing actors and the stuck turns. `node` is this node.
     pub fn report(&self, node: NodeId) -> Report {
         let state = self.0.lock();
+        let missing = state.missing_code.values().flatten();
+        let missing = BTreeMap::from_iter(missing.map(|found| ((&found.kind, &found.actor.name), found)));
         let failing = state.types.values().flat_map(OfType::recent);
+        let failing = failing.chain(missing.into_values().cloned());
         let stuck = state.stuck.values().map(|(began, turn)| StuckTurn {
             node,
             ran_ms: began.elapsed().as_millis() as u64,

@@ -25,6 +25,7 @@ pub fn is_failure(error: &Error) -> bool {
                 | code::DEADLOCK
                 | code::PARTLY_DONE
                 | code::STATE_TOO_LARGE
+                | code::STATE_TOO_NEW
                 | "turn_too_large"
                 | "read_only"
                 | "no_turn"
@@ -63,7 +64,7 @@ impl From<&ActorMeta> for Who {
             id: actor.id,
             namespace: actor.namespace.to_string(),
             name: hosted::shown_name(&actor.name).to_owned(),
-            key: actor.key.to_string(),
+            key: actor.key.escaped(),
         }
     }
 }

@@ -34,7 +34,7 @@ pub struct Failing {
     pub actor: Who,
     /// The node whose log has the cause.
     pub node: NodeId,
-    /// The name of its [`Kind`].
+    /// The name of its [`Kind`], or of what [`Needs`](super::Needs) a type that the program lacks.
     pub kind: String,
     /// As [`Failure::action`].
     pub action: String,

@@ -7,7 +7,6 @@ struct Counter {
 }
 
 #[clinch_actor::actor(crate = "clinch_actor")]
-#[deny(unused_must_use)]
 impl Counter {
     #[action]
     async fn ask(&mut self, c: &Ctx<Self>) {

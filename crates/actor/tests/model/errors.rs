@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use clinch_actor::{ActionResult, BoxError, Error};
+use clinch_actor::{ActionResult, BoxError, Error, RawHandle, UserError};
 use clinch_types::{CallError, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
@@ -236,5 +236,99 @@ async fn an_actor_written_by_hand_cannot_answer_perhaps_either() {
             !error.is_perhaps() && error.is("guard", "request_timeout"),
             "{error}"
         );
+    }
+}
+
+#[derive(Debug, UserError)]
+#[user_error(crate = "clinch_actor")]
+enum BidError {
+    #[error("the highest bid is {highest}")]
+    TooLow {
+        highest: i64,
+        by: Option<String>,
+    },
+    #[error("no lot {0:?}, as in {{0}}")]
+    NoSuchLot(String),
+    NoHTTPBids,
+    Call(#[from] Error),
+    Parse(#[from] std::num::ParseIntError),
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Auction;
+
+#[clinch_actor::actor(crate = "clinch_actor")]
+impl Auction {
+    #[action]
+    fn bid(&mut self, amount: String) -> Result<(), BidError> {
+        match amount.parse::<i64>()? {
+            0 => Err(BidError::NoHTTPBids),
+            1 => Err(BidError::NoSuchLot("lamp".into())),
+            2 => Ok(refuse()?),
+            _ => Err(BidError::TooLow { highest: 9, by: None }),
+        }
+    }
+
+    #[action]
+    fn boxed(&mut self) -> ActionResult {
+        Ok(self.bid("3".into())?)
+    }
+
+    #[action]
+    fn plain(&mut self) -> Result<(), Error> {
+        Ok(self.bid("3".into())?)
+    }
+}
+
+#[tokio::test]
+async fn error_enum_reaches_the_caller_with_its_variants() {
+    let node = Node::start::<Auction>().await;
+    let auction = AuctionHandle::from(RawHandle::by_key(node.caller(), "default", "auction", "a"));
+    let bid = async |amount: &str| auction.bid(amount.into()).await.unwrap_err();
+    for error in [
+        bid("3").await,
+        auction.boxed().await.unwrap_err(),
+        auction.plain().await.unwrap_err(),
+    ] {
+        assert_eq!(error.to_string(), "user.too_low: the highest bid is 9");
+        assert!(matches!(
+            error.decode(),
+            Some(BidError::TooLow { highest: 9, by: None })
+        ));
+    }
+    let error = bid("1").await;
+    assert_eq!(error.to_string(), "user.no_such_lot: no lot \"lamp\", as in {0}");
+    assert!(matches!(error.decode(), Some(BidError::NoSuchLot(lot)) if lot == "lamp"));
+    let error = bid("0").await;
+    assert_eq!(error.to_string(), "user.no_http_bids: no http bids");
+    assert!(matches!(error.decode(), Some(BidError::NoHTTPBids)));
+    assert!(bid("2").await.is("user", "rate_limited"));
+    assert!(bid("x").await.is("rivetkit", "internal_error"));
+    let others = [
+        bid("2").await,
+        Error::user("too_low", "without its fields"),
+        Error::new("actor", "no_http_bids", "of another group"),
+    ];
+    assert!(others.iter().all(|error| error.decode::<BidError>().is_none()));
+}
+
+#[tokio::test]
+async fn error_is_a_response_with_the_status_of_the_gateway_and_without_its_cause() {
+    let overloaded = CallError::Overloaded {
+        what: "a queue".into(),
+        limit: 1,
+    };
+    let too_low = BidError::TooLow { highest: 9, by: None };
+    for (error, status, part) in [
+        (too_low.into(), 400, r#""metadata":{"#),
+        (overloaded.into(), 503, r#""code":"overloaded""#),
+        (Error::internal("a secret"), 500, r#""code":"internal_error""#),
+    ] {
+        let (head, body) = axum_core::response::IntoResponse::into_response(error).into_parts();
+        let body = http_body_util::BodyExt::collect(body).await.unwrap().to_bytes();
+        let body = String::from_utf8_lossy(&body);
+        assert_eq!(head.status, status);
+        assert_eq!(head.headers.contains_key("retry-after"), status == 503);
+        assert!(body.contains(part) && !body.contains("secret"), "{body}");
     }
 }

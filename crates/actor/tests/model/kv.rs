@@ -162,7 +162,7 @@ async fn listings_strip_their_prefix_and_ranges_keep_keys_whole() {
 }
 
 #[tokio::test]
-async fn a_range_of_too_many_keys_is_not_deleted_in_part() {
+async fn a_range_of_too_many_keys_is_neither_listed_nor_deleted_in_part() {
     let node = Node::start::<Shelf>().await;
     for i in 0..=KV_LIST_MAX {
         node.store
@@ -172,7 +172,11 @@ async fn a_range_of_too_many_keys_is_not_deleted_in_part() {
     }
     let turn = node.turn(ActionKind::Exclusive, Origin::Call, None);
     let c = Ctx::<Shelf>::new(turn.clone());
-    assert_eq!(c.kv().list("").unwrap().len(), KV_LIST_MAX);
+    for listed in [c.kv().list(""), c.kv().list_range("0", "9", usize::MAX, false)] {
+        assert!(listed.unwrap_err().is("kv", "range_too_large"));
+    }
+    let range = c.kv().list_range("00001", "9", usize::MAX, false);
+    assert_eq!(range.unwrap().len(), KV_LIST_MAX);
     assert!(
         c.kv()
             .delete_range("0", "9")

@@ -22,6 +22,11 @@ export type Moved = [number, number];
 
 export type Page<T> = { items: Array<T>, next: number | null, };
 
+export type PayError =
+  | { group: "user"; code: "too_little"; message: string; metadata: { missing: number; of: Kind } }
+  | { group: "user"; code: "no_such_card"; message: string; metadata: { "0": string } }
+  | { group: "user"; code: "empty"; message: string };
+
 /** The actors of the program, by name: `createClient<Registry>(..)`. */
 export type Registry = RivetRegistry<{
   cart: {
@@ -35,6 +40,8 @@ export type Registry = RivetRegistry<{
          */
         listItems: (context$: unknown, after: number | null, at_most: number) => Page<Item>;
         clear: (context$: unknown) => void;
+        /** @throws {PayError} */
+        pay: (context$: unknown) => void;
         "prices-of": (context$: unknown, ...names: Array<string>) => { [key in string]: [number, number] };
         byNumber: (context$: unknown, numbers: { [key in number]: Page<string> }) => Kind | null;
         anything: (context$: unknown, value: unknown) => unknown;

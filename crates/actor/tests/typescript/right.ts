@@ -1,6 +1,6 @@
 // A program that uses the actors correctly: it compiles.
 import { createClient } from "rivetkit/client";
-import type { Item, Kind, Page, Registry } from "./actors.js";
+import type { Item, Kind, Page, PayError, Registry } from "./actors.js";
 
 const client = createClient<Registry>({ endpoint: "http://127.0.0.1:6420" });
 const cart = client.cart.getOrCreate(["ada"]);
@@ -17,6 +17,10 @@ const prices: { [name: string]: [number, number] } = await cart["prices-of"]("pe
 await cart["prices-of"]();
 const found: Kind | null = await cart.byNumber({ 7: { items: ["pear"], next: null } });
 const any: unknown = await cart.anything(new Date());
+await cart.pay().catch((error: PayError) => {
+  if (error.code === "too_little") error.metadata.missing.toFixed(2);
+  if (error.code === "no_such_card") error.metadata[0].toUpperCase();
+});
 
 const connection = cart.connect();
 const stop: () => void = connection.on("added", ({ item }) => item.name.toUpperCase());

@@ -1,6 +1,6 @@
 // A program with type errors: each line that names an error at its end has exactly this error, and no other line has one.
 import { createClient } from "rivetkit/client";
-import type { Item, Registry } from "./actors.js";
+import type { Item, PayError, Registry } from "./actors.js";
 
 declare const item: Item;
 const client = createClient<Registry>({ endpoint: "http://127.0.0.1:6420" });
@@ -23,6 +23,7 @@ await cart.clear("all"); // TS2554
 const text: string = await cart.add(item); // TS2322
 const nothing: number = await cart.clear(); // TS2322
 const kind: string = await cart.byNumber({}); // TS2322
+await cart.pay().catch((error: PayError) => error.code === "empty" && error.metadata); // TS2339
 connection.on("removed", () => {}); // TS2769
 connection.on("counted", (count: string) => count); // TS2769
 connection.on("moved-by", (dx, dy, dz) => dz); // TS2769

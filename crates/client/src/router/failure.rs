@@ -137,7 +137,7 @@ pub(crate) fn unknown(reason: &str, shard: ShardId, unanswered: Option<(&Target,
         Target::Id(id) => id.to_string(),
         Target::Key {
             namespace, name, key, ..
-        } => format!("{namespace}/{}/{key}", hosted::shown_name(name)),
+        } => format!("{namespace}/{}/{}", hosted::shown_name(name), key.escaped()),
     };
     let reason = format!(
         "actor {actor} has not answered in time (shard {shard} on node {node}). `clinch actors inspect` shows what it does"

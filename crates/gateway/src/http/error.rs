@@ -236,44 +236,7 @@ fn body_of(error: &ActorError) -> Vec<u8> {
 
 /// The status of an error.
 fn status_of(group: &str, code: &str) -> StatusCode {
-    match (group, code) {
-        ("rivetkit" | "internal" | "core", _) | ("actor", "crashed_process") => {
-            StatusCode::INTERNAL_SERVER_ERROR
-        }
-        ("actor", "not_found" | "not_registered" | "action_not_found")
-        | ("guard", "no_route")
-        | ("api", "not_found")
-        | ("handler", _) => StatusCode::NOT_FOUND,
-        ("actor", "action_timed_out") | ("message", "incoming_timed_out") => StatusCode::REQUEST_TIMEOUT,
-        (_, "method_not_allowed") => StatusCode::METHOD_NOT_ALLOWED,
-        ("actor", "not_active" | "deadlock" | "paused" | code::OUTCOME_UNKNOWN) => StatusCode::CONFLICT,
-        ("actor", code::KEY_REUSED) => StatusCode::UNPROCESSABLE_ENTITY,
-        ("actor", "overloaded" | "starting" | "stopping" | "restarting") => StatusCode::SERVICE_UNAVAILABLE,
-        (
-            "guard",
-            "service_unavailable"
-            | "actor_ready_timeout"
-            | "actor_stopped_while_waiting"
-            | "actor_wake_retries_exceeded"
-            | "no_runner"
-            | "tunnel_request_aborted"
-            | "tunnel_response_closed"
-            | "overloaded",
-        ) => StatusCode::SERVICE_UNAVAILABLE,
-        ("guard", "request_timeout" | "tunnel_message_timeout" | "gateway_response_start_timeout") => {
-            StatusCode::GATEWAY_TIMEOUT
-        }
-        ("storage" | "namespace", code::FULL) => StatusCode::INSUFFICIENT_STORAGE,
-        ("guard", "answer_lost") => StatusCode::BAD_GATEWAY,
-        ("guard", "rate_limit") => StatusCode::TOO_MANY_REQUESTS,
-        ("guard", "request_body_too_large") => StatusCode::PAYLOAD_TOO_LARGE,
-        ("api" | "inspector", "unauthorized") | ("auth", code::INVALID_TOKEN | code::TOKEN_EXPIRED) => {
-            StatusCode::UNAUTHORIZED
-        }
-        ("api" | "auth", "forbidden") | ("auth", code::INSUFFICIENT_PERMISSIONS) => StatusCode::FORBIDDEN,
-        ("api", "not_implemented") | ("guard", "not_supported") => StatusCode::NOT_IMPLEMENTED,
-        _ => StatusCode::BAD_REQUEST,
-    }
+    StatusCode::from_u16(clinch_types::http_status(group, code)).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
 #[cfg(test)]

@@ -565,7 +565,7 @@ fn missing() -> ActorError {
 fn taken(id: ActorId, key: &Key) -> ActorError {
     let metadata = Value::Map(vec![
         ("existing_actor_id".into(), id.to_string().into()),
-        ("key".into(), key.to_string().into()),
+        ("key".into(), key.escaped().into()),
     ]);
     ActorError {
         metadata: Some(actors::cbor(&metadata)),

@@ -81,7 +81,7 @@ impl Subject {
             id: self.id.unwrap_or_default(),
             namespace: self.namespace.to_string(),
             name: self.name.to_string(),
-            key: self.key.to_string(),
+            key: self.key.escaped(),
         }
     }
 
@@ -97,7 +97,7 @@ impl Subject {
     }
 
     fn hash_of_actor(&self) -> u128 {
-        let key = self.key.to_string();
+        let key = self.key.escaped();
         hash_128(&[self.namespace.as_bytes(), self.name.as_bytes(), key.as_bytes()])
     }
 }

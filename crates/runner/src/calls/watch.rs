@@ -64,7 +64,7 @@ impl Runners {
     pub fn watch(&self, actor: &HostedActor, what: &str, source: Option<Source>) -> Watch<'_> {
         let (subject, what) = (actor.subject(), cut(what, NAME_MAX));
         let id = subject.id.or_else(|| self.last_id_of(actor)).unwrap_or_default();
-        let span = HostedSpan::begin(id, &subject.name, &subject.key, &what, source);
+        let span = HostedSpan::begin(id, &subject.name, &subject.key.escaped(), &what, source);
         let began = Instant::now();
         let number = self.calls.log.lock().begin(Call { subject, what, began });
         self.calls.has_work.notify_one();

@@ -307,7 +307,7 @@ impl Record {
         Claimed {
             generation: self.generation,
             name: hosted::shown_name(c.name()).to_owned(),
-            key: c.key().to_string(),
+            key: c.key().escaped(),
             created: c.created(),
             input_bytes: self.input_bytes,
             alarm: self.alarm,

@@ -57,7 +57,7 @@ struct Lineage {
 pub(super) fn note_creation(c: &Ctx<Record>) -> Result<(), Error> {
     let own = Lineage {
         actor: c.id().to_string(),
-        key: c.key().to_string(),
+        key: c.key().escaped(),
         original: None,
     };
     c.kv()

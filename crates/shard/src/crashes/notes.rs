@@ -52,7 +52,12 @@ pub(crate) fn short_name(parts: &[&[u8]]) -> Bytes {
 
 /// A turn, for people.
 pub(crate) fn text_of(turn: &Turn) -> String {
-    format!("`{}` of actor {}/{}", turn.what, turn.actor.name, turn.actor.key)
+    format!(
+        "`{}` of actor {}/{}",
+        turn.what,
+        turn.actor.name,
+        turn.actor.key.escaped()
+    )
 }
 
 /// Writes notes to a shard's log from outside the shard's task, because that task may be what has crashed.
@@ -147,7 +152,7 @@ impl CrashReporter for RunningTurn<'_> {
         let is_noted = self.notes.runtime.block_on(self.notes.note(self.turn, true));
         let (actor, turn) = (&self.turn.actor, self.turn.what);
         tracing::error!(
-            actor = %actor.id, name = %actor.name, key = %actor.key, turn, request = %self.turn.request, is_noted,
+            actor = %actor.id, name = %actor.name, key = %actor.key.escaped(), turn, request = %self.turn.request, is_noted,
             "the code of an actor ends this process"
         );
     }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use clinch_actor::{ActorMeta, ScheduleId};
+use clinch_actor::{ActorMeta, ScheduleId, UnknownFields};
 use clinch_types::{ActorId, ActorWarning, Key, WallMs};
 
 /// Misreads that a shard remembers. If there are more, the oldest is forgotten.
@@ -66,8 +66,8 @@ impl Misreads {
     }
 
     /// Decoding the state of an actor has skipped these fields. The log gets the first such actor, the 10th, the 100th, and so on.
-    pub(crate) fn skipped(&mut self, actor: &ActorMeta, fields: &[String]) {
-        let fields = format!("`{}`", fields.join("`, `"));
+    pub(crate) fn skipped(&mut self, actor: &ActorMeta, unknown: &UnknownFields) {
+        let fields = format!("`{}`", unknown.paths().join("`, `"));
         if self.skips.len() >= ENTRIES_MAX {
             self.skips.clear();
         }
@@ -76,12 +76,16 @@ impl Misreads {
             .entry((actor.name.to_string(), fields.clone()))
             .or_default();
         *times += 1;
+        let effect = match unknown.refuses_changes() {
+            true => "A write that would delete one fails",
+            false => "Writes keep them",
+        };
         let message = format!(
-            "its stored state had fields that the code does not know: {fields}. They are lost with the first `&mut self` turn. Give a \
-             renamed field `#[serde(alias = \"old\")]`; `clinch actors check` lists the actors that still have them"
+            "its stored state has fields that the code does not know: {fields}. {effect}. Give a renamed field \
+             `#[serde(alias = \"old\")]`, or raise `version` to remove them; `clinch actors check` lists the actors that have them"
         );
         if *times == 10u64.pow(times.ilog10()) {
-            tracing::warn!(actor = %actor.id, name = %actor.name, key = %actor.key, times = *times, "an actor has woken, and {message}");
+            tracing::warn!(actor = %actor.id, name = %actor.name, key = %actor.key.escaped(), times = *times, "an actor has woken, and {message}");
         }
         self.note(
             (actor.id, Misread::Fields),
@@ -166,7 +170,11 @@ impl Misreads {
             .filter(|(_, entry)| entry.namespace == namespace && entry.name == name);
         let named = first_of_each(own, is_there).map(|entry| ActorWarning {
             code: entry.warning.code.clone(),
-            message: format!("the actor with the key {}: {}", entry.key, entry.warning.message),
+            message: format!(
+                "the actor with the key {}: {}",
+                entry.key.escaped(),
+                entry.warning.message
+            ),
         });
         named.collect()
     }

@@ -161,7 +161,7 @@ impl<'a> Walk<'a> {
             return Ok(());
         }
         self.page.searched += 1;
-        let key = record.key.to_string();
+        let key = record.key.escaped();
         if !key.starts_with(&query.key_prefix) {
             return Ok(());
         }

@@ -69,7 +69,7 @@ impl fmt::Display for Name {
             "{}/{}/{}",
             self.namespace,
             hosted::shown_name(&self.actor_type),
-            self.key
+            self.key.escaped()
         )
     }
 }

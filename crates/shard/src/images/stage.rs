@@ -31,7 +31,7 @@ pub(crate) fn key_taken(name: &Name, id: ActorId) -> CallError {
         format!("the key of {name} is taken by actor {id}"),
     )
     .with("existing_actor_id", id.to_string())
-    .with("key", name.key.to_string())
+    .with("key", name.key.escaped())
     .into_call_error("")
 }
 

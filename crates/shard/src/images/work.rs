@@ -58,7 +58,7 @@ impl ListedSend {
         let (action, args) = clinch_actor::action_of_send(&send.send().record.op);
         let target = match send.target() {
             Target::Id(id) => id.to_string(),
-            Target::Key { name, key, .. } => format!("{}/{key}", hosted::shown_name(name)),
+            Target::Key { name, key, .. } => format!("{}/{}", hosted::shown_name(name), key.escaped()),
         };
         Some(Self {
             number: send.number,

@@ -60,7 +60,7 @@ impl CannotWake {
             id,
             namespace: record.namespace,
             name: hosted::shown_name(&record.name).to_owned(),
-            key: record.key.to_string(),
+            key: record.key.escaped(),
             error,
             since,
         }];

@@ -13,7 +13,7 @@ use clinch_actor::database::SqlRequest;
 use clinch_actor::trace::Source;
 use clinch_actor::{
     ActorMeta, ActorType, ConnSeat, Durability, Error, Frame, Hook, Life, ReadState, ScheduleEntry,
-    ScheduleId, StateArc, Turn, UpdateState,
+    ScheduleId, StateArc, Turn, UnknownFields, UpdateState,
 };
 use clinch_types::{
     CallRequest, ClientContext, ConnId, HttpRequest, RequestId, TraceContext, Version, Wait, WallMs,
@@ -316,6 +316,8 @@ pub(crate) struct Activation {
     pub(crate) written: Option<NonZeroU32>,
     /// How the state is stored, unless it is stored whole.
     pub(crate) patched: Option<Box<Patched>>,
+    /// The stored fields that the code does not know. Each write keeps them.
+    pub(crate) unknown: Option<Box<UnknownFields>>,
     /// How often in a row the `run` hook has failed.
     pub(crate) run_failures: u32,
     pub(crate) state: Option<StateArc>,

@@ -365,6 +365,5 @@ fn check_chain(actor: ActorId, turn: &Turn) -> Result<(), Error> {
     if !turn.chain.contains(&actor) {
         return Ok(());
     }
-    let chain = turn.chain.iter().copied().chain([actor]).collect();
-    Err(CallError::Deadlock { chain }.into())
+    Err(crate::shard::deadlock::deadlock(&turn.actor, &turn.chain).into())
 }

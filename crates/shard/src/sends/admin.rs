@@ -36,7 +36,7 @@ pub(crate) fn actor_record(commit: &Commit, id: ActorId) -> io::Result<Option<Ac
 }
 
 fn shown(namespace: &str, name: &str, key: &Key) -> String {
-    format!("{namespace}/{}/{key}", hosted::shown_name(name))
+    format!("{namespace}/{}/{}", hosted::shown_name(name), key.escaped())
 }
 
 /// The parts of a shard that an operator's request needs.

@@ -325,6 +325,7 @@ impl Outbox {
                     *counts.entry(delay.labels.clone()).or_default() += queue.numbers.len();
                 }
             }
+            self.pending.report_missing_code(&counts);
             gauges.set(counts);
             *counted = Instant::now();
             let queues = self

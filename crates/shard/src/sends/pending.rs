@@ -5,9 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_actor::trouble::{PendingSends, TYPES_MAX};
+use clinch_actor::trouble::{MissingCode, Needs, PendingSends, TYPES_MAX, Who};
 use clinch_types::{Target, WallMs, hosted};
 
+use super::gauges::Counts;
 use crate::Context;
 
 /// The first send of a queue.
@@ -23,12 +24,36 @@ pub(super) struct Pending {
     context: Arc<Context>,
     /// The stored names of the targets. The first is empty, for sends by id and for all further types.
     names: Vec<String>,
+    missing_code: MissingCode,
 }
 
 impl Pending {
     pub(super) fn new(context: Arc<Context>) -> Self {
         let names = vec![String::new()];
-        Self { context, names }
+        let missing_code = context.troubles.missing_code();
+        Self {
+            context,
+            names,
+            missing_code,
+        }
+    }
+
+    /// Reports the types for whose code these sends wait.
+    pub(super) fn report_missing_code(&self, waiting: &Counts) {
+        let missing = waiting
+            .keys()
+            .filter(|[_, _, cause]| cause == "actor.not_registered");
+        let named = missing.map(|[name, action, _]| {
+            let name = name.clone();
+            (
+                Who {
+                    name,
+                    ..Who::default()
+                },
+                action.clone(),
+            )
+        });
+        self.missing_code.set(Needs::Send, named);
     }
 
     pub(super) fn place_of(&mut self, target: &Target) -> u8 {

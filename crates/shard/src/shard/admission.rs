@@ -32,8 +32,12 @@ fn is_inspection(op: &CallOp) -> bool {
     matches!(op, CallOp::Inspect) || matches!(op, CallOp::Action { name, .. } if name == WORKFLOW_RUNS)
 }
 
-fn no_action(actor_type: &str, action: &str) -> ActorError {
-    let message = format!("actor type {actor_type} has no action {action:?}");
+fn no_action(actor_type: &str, action: &str, meant: Option<&str>) -> ActorError {
+    let hint = meant.map(|name| format!(": its name on the wire is {name:?}"));
+    let message = format!(
+        "actor type {actor_type} has no action {action:?}{}",
+        hint.unwrap_or_default()
+    );
     ActorError::new(group::ACTOR, code::ACTION_NOT_FOUND, message)
 }
 
@@ -46,10 +50,25 @@ fn action_for(
 ) -> Result<usize, ActorError> {
     // Clients reach a workflow only through the actions that its actor offers for that.
     let is_hidden = call.caller.is_some() && clinch_actor::is_built_in_action(action);
-    let index = actor_type
-        .action(action)
-        .filter(|_| !is_hidden)
-        .ok_or_else(|| no_action(type_name, action))?;
+    let index = actor_type.action(action).filter(|_| !is_hidden).ok_or_else(|| {
+        let letters = |name: &str| name.replace(['_', '-'], "").to_lowercase();
+        let may_call_internal = call
+            .caller
+            .as_ref()
+            .is_none_or(|caller| caller.client.may_call_internal);
+        let known = actor_type
+            .actions()
+            .iter()
+            .filter(|info| may_call_internal || !info.is_internal);
+        let mut names = known
+            .map(|info| info.name)
+            .filter(|name| !clinch_actor::is_built_in_action(name));
+        no_action(
+            type_name,
+            action,
+            names.find(|name| letters(name) == letters(action)),
+        )
+    })?;
     if actor_type.actions()[index].is_internal
         && call
             .caller
@@ -257,7 +276,10 @@ impl Shard {
                 }
                 let Some(create) = creation(&op, create).filter(|_| !if_active) else {
                     let name = clinch_types::hosted::shown_name(&name);
-                    let error = self.missing(if_active, format!("there is no actor {name} with key {key}"));
+                    let error = self.missing(
+                        if_active,
+                        format!("there is no actor {name} with key {}", key.escaped()),
+                    );
                     self.answer_after(self.commit.horizon(), call, Err(error.into()));
                     return Ok(());
                 };
@@ -313,10 +335,10 @@ impl Shard {
     }
 
     fn refuse_duplicate(&mut self, id: ActorId, key: &Key, call: PendingCall) {
-        let message = format!("the key {key} is taken by actor {id}");
+        let message = format!("the key {} is taken by actor {id}", key.escaped());
         let error = Error::new(group::ACTOR, code::DUPLICATE_KEY, message)
             .with("existing_actor_id", id.to_string())
-            .with("key", key.to_string());
+            .with("key", key.escaped());
         let seq = self.actors.get(&id).map_or(0, |s| s.seen());
         self.answer_after(seq, call, Err(error.into_call_error("")));
     }
@@ -517,14 +539,14 @@ impl Shard {
         if !call.chain.contains(&id) || self.reenter(id) {
             return;
         }
-        let Some(busy) = self.actors.get_mut(&id).and_then(|s| s.busy.as_mut()) else {
+        let Some(activation) = self.actors.get_mut(&id) else {
             return;
         };
-        let Some(call) = busy.queue.pop_back().and_then(Work::into_call) else {
+        let Some(call) = activation.busy().queue.pop_back().and_then(Work::into_call) else {
             return;
         };
-        let chain = call.chain.iter().copied().chain([id]).collect();
-        self.answer(call, Err(CallError::Deadlock { chain }));
+        let error = super::deadlock::deadlock(&activation.meta, &call.chain);
+        self.answer(call, Err(error));
     }
 
     /// Starts a call that its own actor waits for, if the actor type is reentrant and the action does not take `&mut self`.

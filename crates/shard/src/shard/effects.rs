@@ -48,7 +48,7 @@ impl Shard {
     pub(super) fn commit_turn(&mut self, id: ActorId, running: Running, turn: &Arc<Turn>, output: Vec<u8>) {
         let runs_hook = !matches!(
             running,
-            Running::Start { .. } | Running::Destroy { .. } | Running::Sleep
+            Running::Start { created: false } | Running::Destroy { .. } | Running::Sleep
         );
         let output = match running {
             // Its size is checked where the answer is made.

@@ -110,7 +110,7 @@ impl Shard {
                 panic_text(&*panic)
             )))
         });
-        let (state, skipped) = match decoded {
+        let (state, unknown) = match decoded {
             Ok(decoded) => decoded,
             Err(error) => {
                 // A state that cannot be decoded (a newer format, a failed migration) concerns this actor, not the shard.
@@ -120,12 +120,16 @@ impl Shard {
         };
         let meta = self.meta(id, &record.namespace, &record.name, record.key, record.created);
         self.diagnostics.misreads.forget(id, Misread::State);
-        if !skipped.is_empty() {
-            self.diagnostics.misreads.skipped(&meta, &skipped);
+        match &unknown {
+            Some(unknown) => self.diagnostics.misreads.skipped(&meta, unknown),
+            None => self.diagnostics.misreads.forget(id, Misread::Fields),
         }
         self.insert_activation(id, meta, actor_type, Some(state), stored.version);
-        if let (Some(activation), Some(patches)) = (self.actors.get_mut(&id), stored.patches) {
-            activation.patched = Some(Box::new(Patched::new(patches, stored.code)));
+        if let Some(activation) = self.actors.get_mut(&id) {
+            activation.unknown = unknown.map(Box::new);
+            activation.patched = stored
+                .patches
+                .map(|patches| Box::new(Patched::new(patches, stored.code)));
         }
         Ok(())
     }
@@ -154,6 +158,7 @@ impl Shard {
             unsaved: false,
             written: None,
             patched: None,
+            unknown: None,
             run_failures: 0,
             state,
             version,
@@ -258,7 +263,7 @@ impl Shard {
             id,
             namespace: record.namespace.clone(),
             name: clinch_types::hosted::shown_name(&record.name).to_owned(),
-            key: record.key.to_string(),
+            key: record.key.escaped(),
         };
         let error = for_caller(&self.context, error, |reference| {
             let troubles = &self.context.troubles;
@@ -284,6 +289,8 @@ impl Shard {
         if !activation.actor_type.has_hook(Hook::OnDestroy) {
             return self.erase(id, call, output);
         }
+        // All fields are deleted anyway, and a refusal would lose the sends of the hook.
+        activation.unknown = None;
         let actor_type = activation.actor_type.clone();
         let Some(state) = activation.state.take() else {
             return;

@@ -13,6 +13,7 @@ mod clock;
 mod connection_hooks;
 mod connection_ops;
 mod counting;
+pub(crate) mod deadlock;
 mod driving;
 mod effects;
 mod features;

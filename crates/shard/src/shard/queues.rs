@@ -37,10 +37,10 @@ impl Shard {
                 let error = Error::new(group::QUEUE, "no_request_id", message);
                 return self.answer(call, Err(error.into_call_error("")));
             }
-            if call.chain.contains(&id) {
+            if let Some(actor) = self.actors.get(&id).filter(|_| call.chain.contains(&id)) {
                 // Settling the message needs a turn of this actor, and its present turn waits for the settling.
-                let chain = call.chain.iter().copied().chain([id]).collect();
-                return self.answer(call, Err(CallError::Deadlock { chain }));
+                let error = super::deadlock::deadlock(&actor.meta, &call.chain);
+                return self.answer(call, Err(error));
             }
         }
         let room = self.actors.get(&id).map_or(Ok(()), |actor| {

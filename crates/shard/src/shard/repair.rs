@@ -205,7 +205,7 @@ impl Shard {
         call: PendingCall,
         state: &[u8],
     ) {
-        let encoded = AssertUnwindSafe(|| self.encode_by_hand(record, head, state));
+        let encoded = AssertUnwindSafe(|| self.encode_by_hand(id, (record, head), state));
         let encoded = std::panic::catch_unwind(encoded).unwrap_or_else(|panic| {
             Err(Error::internal(format!(
                 "decoding panicked: {}",
@@ -237,14 +237,22 @@ impl Shard {
     /// The code version and the bytes to store for a state that an operator wrote. Without code, any value is accepted.
     fn encode_by_hand(
         &self,
-        record: &ActorRecord,
-        head: &Head,
+        id: ActorId,
+        (record, head): (&ActorRecord, &Head),
         state: &[u8],
     ) -> Result<(u32, Vec<u8>), Error> {
         let mut out = Vec::new();
         let (code, max) = match self.actor_type(&record.name) {
             Some(kind) => {
                 kind.encode(&kind.decode_by_hand(state)?, &mut out)?;
+                // The state of an actor that is only paused, or whose hook fails, can still be read.
+                if let Ok(Some(stored)) = states::read(self.commit.store(), id)
+                    && let Ok(Ok((_, Some(unknown)))) = std::panic::catch_unwind(AssertUnwindSafe(|| {
+                        kind.decode_checked(stored.code, &stored.state)
+                    }))
+                {
+                    out = unknown.keep_in(out)?;
+                }
                 (kind.version(), kind.options().state_max)
             }
             None => {

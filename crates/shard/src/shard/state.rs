@@ -95,6 +95,9 @@ impl Shard {
                 .map_or(64, |patched| patched.len() + GROWTH),
         );
         activation.actor_type.encode(state, &mut out)?;
+        if let Some(unknown) = &activation.unknown {
+            out = unknown.keep_in(out)?;
+        }
         let max = activation.actor_type.options().state_max;
         if out.len() > max {
             let message = format!(
@@ -169,8 +172,15 @@ impl Shard {
         let Some(activation) = self.actors.get_mut(&id) else {
             return;
         };
-        match stored.map(|(code, bytes)| activation.actor_type.decode(code, &bytes)) {
-            Some(Ok(state)) => activation.state = Some(state),
+        // Changes are found by comparing with the first encoding of this very value: a `HashSet` gets another order each time.
+        let decode = |(code, bytes): (u32, Bytes)| match activation.unknown {
+            Some(_) => activation.actor_type.decode_checked(code, &bytes),
+            None => Ok((activation.actor_type.decode(code, &bytes)?, None)),
+        };
+        match stored.map(decode) {
+            Some(Ok((state, unknown))) => {
+                (activation.state, activation.unknown) = (Some(state), unknown.map(Box::new))
+            }
             Some(Err(error)) => {
                 // The actor type cannot decode what it has encoded. That concerns this actor, not the shard. The actor leaves
                 // memory, and its next caller gets the error of waking it.

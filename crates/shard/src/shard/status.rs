@@ -115,8 +115,9 @@ impl Shard {
                 let message = match target {
                     Target::Id(id) => format!("there is no actor {id}"),
                     Target::Key { name, key, .. } => format!(
-                        "there is no actor {} with key {key}",
-                        clinch_types::hosted::shown_name(name)
+                        "there is no actor {} with key {}",
+                        clinch_types::hosted::shown_name(name),
+                        key.escaped()
                     ),
                 };
                 Err(self.missing(false, message).into())

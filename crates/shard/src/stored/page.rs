@@ -114,7 +114,7 @@ impl PageReader<'_> {
             }
             let mut actor = StoredActor {
                 id: keys::parse_actor(&key)?,
-                key: record.key.to_string(),
+                key: record.key.escaped(),
                 namespace: record.namespace,
                 name: record.name,
                 state: None,

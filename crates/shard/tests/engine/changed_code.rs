@@ -128,7 +128,7 @@ async fn skipped_fields_are_warned_of_at_any_depth_and_nothing_else_is() {
     engine.restart(with::<New>()).await;
     for (key, (state, skipped)) in cases.iter().enumerate() {
         let id = engine.raw("user", key.to_string()).resolve().await.unwrap();
-        engine.get_by_id::<New>(id).notify(1).await.unwrap();
+        engine.get_by_id::<New>(id).sent().await.unwrap();
         let warnings = engine.warnings(id).await.join("\n");
         match skipped {
             Some(field) => assert!(

@@ -93,9 +93,13 @@ impl Shelf {
     }
 
     #[action]
-    fn entries(&mut self, c: &Ctx<Self>, added: u32) -> Result<(usize, usize)> {
+    fn entries(&mut self, c: &Ctx<Self>, added: u32) -> Result<(usize, bool)> {
         (0..added).try_for_each(|key| c.kv().put(key.to_be_bytes(), &key))?;
-        Ok((c.kv().iter("").rev().count(), c.kv().list("")?.len()))
+        let is_refused = c
+            .kv()
+            .list("")
+            .is_err_and(|error| error.is("kv", "range_too_large"));
+        Ok((c.kv().iter("").rev().count(), is_refused))
     }
 
     /// Reads from both ends in turns, until they meet.
@@ -234,6 +238,6 @@ async fn a_list_of_items_of_all_sizes_behaves_as_a_vec() {
 async fn the_kv_iterator_reads_more_entries_than_a_listing_has() {
     let engine = Engine::start(registry());
     let shelf = engine.get::<Shelf>("a");
-    assert_eq!(shelf.entries(20_000).await.unwrap(), (20_000, 16_384));
-    assert_eq!(shelf.entries(0).await.unwrap(), (20_000, 16_384));
+    assert_eq!(shelf.entries(20_000).await.unwrap(), (20_000, true));
+    assert_eq!(shelf.entries(0).await.unwrap(), (20_000, true));
 }

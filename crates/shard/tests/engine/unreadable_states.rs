@@ -10,6 +10,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 struct Riddle {
     #[serde(deserialize_with = "even")]
     count: u64,
+    /// A debug build reads every small state back.
+    padding: String,
 }
 
 fn even<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
@@ -24,7 +26,13 @@ impl Riddle {
     #[action]
     fn add(&mut self, by: u64) -> u64 {
         self.count += by;
+        self.padding = "x".repeat(100_000);
         self.count
+    }
+
+    #[action]
+    fn shrink(&mut self) {
+        (self.count, self.padding) = (1, String::new());
     }
 
     #[action]
@@ -76,6 +84,16 @@ async fn unreadable_state_fails_its_actor_and_not_the_shard() {
         }
     }
     assert_eq!(engine.epoch(), before, "the shard has kept its owner");
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg(debug_assertions)]
+async fn small_state_that_cannot_be_read_is_refused_in_a_debug_build() {
+    let engine = Engine::start(Registry::new().actor::<Riddle>());
+    let riddle = engine.get::<Riddle>("a");
+    riddle.add(2).await.unwrap();
+    riddle.shrink().await.unwrap_err();
+    assert_eq!(riddle.add(0).await.unwrap(), 2);
 }
 
 #[tokio::test(start_paused = true)]

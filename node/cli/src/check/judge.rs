@@ -57,7 +57,12 @@ fn of_state(kind: &dyn ActorType, state: &StoredValue) -> Vec<Problem> {
         return vec![Problem::TooNew(state.version, kind.version())];
     }
     match guarded(|| kind.decode_checked(state.version, &cbor.0)) {
-        Ok((_, skipped)) => skipped.into_iter().map(Problem::LosesField).collect(),
+        Ok((_, None)) => Vec::new(),
+        Ok((_, Some(unknown))) => {
+            let refuses = unknown.refuses_changes();
+            let problem = |path: &String| Problem::UnknownField(path.clone(), refuses);
+            unknown.paths().iter().map(problem).collect()
+        }
         Err(cause) => vec![Problem::Undecodable(cause)],
     }
 }

@@ -29,8 +29,8 @@ pub(super) enum Problem {
     /// The versions of the state and of the code.
     TooNew(u32, u32),
     Undecodable(String),
-    /// The path of the field.
-    LosesField(String),
+    /// The path of the field, and whether changes of that state would fail.
+    UnknownField(String, bool),
     UnknownAction(String),
     Misfit(String),
     /// The action, and what it ignores.
@@ -69,14 +69,15 @@ impl Problem {
                 format!("the state does not decode: {cause}"),
                 "give a new field `#[serde(default)]`. For other changes, raise `version` and read the old shape in `migrate`".into(),
             ),
-            Self::LosesField(path) => {
+            Self::UnknownField(path, refuses) => {
+                let effect = if *refuses { "changes of the state may fail" } else { "writes would keep it" };
                 let field = path.rsplit('.').next().unwrap_or(path);
                 (
                     "skipped-fields",
-                    format!("the field `{path}` of the state would be lost"),
+                    format!("the field `{path}` of the state is unknown, and {effect}"),
                     format!(
-                        "if it was renamed, add `#[serde(alias = {field:?})]`. To drop it, declare it as \
-                         `#[serde(default, skip_serializing)] {field}: serde::de::IgnoredAny`, or drop it in `migrate`"
+                        "if it was renamed, add `#[serde(alias = {field:?})]`. To remove it, raise `version`, or declare it as \
+                         `#[serde(default, skip_serializing)] {field}: serde::de::IgnoredAny`"
                     ),
                 )
             }
@@ -277,7 +278,7 @@ mod tests {
             for _ in 0..2 {
                 report.add(
                     "user",
-                    &Problem::LosesField(format!("f{number}")),
+                    &Problem::UnknownField(format!("f{number}"), false),
                     example(number),
                 );
             }

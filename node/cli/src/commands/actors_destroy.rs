@@ -246,7 +246,7 @@ impl Args {
             vec![
                 name.namespace.clone(),
                 name.actor_type.clone(),
-                name.key.to_string(),
+                name.key.escaped(),
                 id.to_string(),
             ]
         };

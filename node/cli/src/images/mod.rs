@@ -167,7 +167,7 @@ fn confirm(question: &str, may_read: bool) -> Outcome {
 
 /// An actor as `clinch actors find --json` shows it.
 pub(crate) fn actor_json(name: &Name, id: ActorId) -> Value {
-    let (shown, key) = (hosted::shown_name(&name.actor_type), name.key.to_string());
+    let (shown, key) = (hosted::shown_name(&name.actor_type), name.key.escaped());
     json!({ "actor_id": id, "namespace": name.namespace, "name": shown, "key": key })
 }
 

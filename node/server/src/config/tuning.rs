@@ -31,6 +31,8 @@ pub struct Tuning {
     pub log: String,
     /// Whether the node serves the example actors, if its program has them. Default: true.
     pub example_actors: bool,
+    /// Actor types whose writes may delete stored fields that the code does not know, for emergencies. Default: none.
+    pub drop_unknown_fields: Vec<String>,
     /// The memory budget of the process, in MiB. Default: 0, which means three quarters of the machine or of its container.
     pub memory_mib: u64,
     /// Settings of the section `backup`.
@@ -56,6 +58,7 @@ impl Default for Tuning {
             auth: Auth::default(),
             log: String::new(),
             example_actors: true,
+            drop_unknown_fields: Vec::new(),
             memory_mib: 0,
             backup: BackupTuning::default(),
             cluster: ClusterTuning::default(),

@@ -77,7 +77,7 @@ impl ShardTasks {
             if watched.without_tick >= STUCK_AFTER {
                 let turn = progress.shard.thread.running().map(|turn| {
                     let name = hosted::shown_name(&turn.actor.name);
-                    format!("{} of {name}/{}", turn.what, turn.actor.key)
+                    format!("{} of {name}/{}", turn.what, turn.actor.key.escaped())
                 });
                 problems.push(Problem::shard_stuck(
                     node,

@@ -140,6 +140,13 @@ impl NodeBuilder {
         if source.has_file() {
             log::obey(&tuning.log)?;
         }
+        for name in &tuning.drop_unknown_fields {
+            let effect = match self.registry.drop_unknown_fields(name) {
+                true => "its writes may delete what newer code has stored",
+                false => "this program has no such actor type",
+            };
+            crate::warn!("`drop-unknown-fields` has {name:?}: {effect}");
+        }
         let agreed = AgreedClock::new(self.platform.clock);
         self.platform.clock = agreed.clone();
         let (stage, door) = (Stage::default(), Tasks::default());

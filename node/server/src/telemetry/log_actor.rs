@@ -41,7 +41,12 @@ where
     ) -> fmt::Result {
         let names = with_running_turn(|turn| {
             let actor = &turn.actor;
-            format!("type={} key={} action={}", actor.name, actor.key, turn.what)
+            format!(
+                "type={} key={} action={}",
+                actor.name,
+                actor.key.escaped(),
+                turn.what
+            )
         });
         let Some(names) = names.filter(|_| event.metadata().target() != clinch_actor::trouble::LOG) else {
             return self.0.format_event(context, out, event);

@@ -71,7 +71,7 @@ impl Cluster {
         let step = Step::Reserve(Reserve {
             origin: actor.actor_id.clone(),
             name: actor.name.clone(),
-            key: key.to_string(),
+            key: key.escaped(),
             pool: actor.pool.clone(),
             run: self.run,
             even_if_destroyed,

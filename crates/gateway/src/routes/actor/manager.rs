@@ -511,7 +511,7 @@ impl<'a> Actor<'a> {
             crash: status.and_then(Crash::of),
             actor_id: info.id,
             name: shown_name(&info.name),
-            key: info.key.to_string(),
+            key: info.key.escaped(),
             namespace: &info.namespace,
             namespace_id: &info.namespace,
             datacenter: gateway.backend.region_name(info.region),

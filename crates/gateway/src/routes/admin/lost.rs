@@ -52,7 +52,7 @@ fn write_actor(actor: &DiffActor, out: &mut Vec<u8>) {
     let shown = json!({
         "id": actor.id,
         "name": actor.name,
-        "key": actor.key.to_string(),
+        "key": actor.key.escaped(),
         "change": change,
         "version": actor.version,
         "copied_version": actor.copied,

@@ -85,6 +85,9 @@ impl Shop {
 
     #[hook]
     fn on_state_change(&self, c: &Ctx<Self>) -> Result<()> {
+        if self.0 == 0 {
+            return Ok(());
+        }
         c.sql().execute("DELETE FROM items", ()).map(drop)
     }
 }

@@ -162,7 +162,7 @@ pub(super) async fn fork(
         image.import(node, &options, None, &mut done).await?;
         let (name, id) = &done[0];
         request.audit(format!("fork={id}"));
-        Ok(json!({ "actor_id": id, "key": name.key.to_string(), "dropped_sends": sends }))
+        Ok(json!({ "actor_id": id, "key": name.key.escaped(), "dropped_sends": sends }))
     };
     forked.await.map_err(answerable)
 }

@@ -216,7 +216,7 @@ fn actor(id: ActorId, keys: &Keys) -> Value {
         _ if id == ActorId::default() => Value::Null,
         Some(Some(info)) => of_type(
             &info.name,
-            json!({ "id": id, "namespace": info.namespace, "key": info.key.to_string() }),
+            json!({ "id": id, "namespace": info.namespace, "key": info.key.escaped() }),
         ),
         Some(None) | None => json!({ "id": id }),
     }

@@ -2,7 +2,9 @@
 //!
 //! Not here: their order, which puts causes before consequences (`clinch_actor::trouble::Report`).
 
-use clinch_actor::trouble::{Failing, Kind, StuckTurn};
+use std::collections::BTreeMap;
+
+use clinch_actor::trouble::{Failing, Kind, Needs, StuckTurn};
 use clinch_types::text::visible;
 
 use super::notes::{Note, counted};
@@ -18,10 +20,16 @@ pub fn of_actors(cluster: &ClusterStatus) -> Vec<Note> {
         let mut named = cluster.cannot_wake.actors.iter();
         failing.kind == Kind::Start.name() && named.any(|actor| actor.id == failing.actor.id)
     };
-    let mut failing = report.failing.iter().filter(|failing| !cannot_wake(failing));
+    let is_failure = |failing: &&Failing| !cannot_wake(failing) && of_missing_code(failing).is_none();
+    let mut failing = report.failing.iter().filter(is_failure);
     let mut notes = Vec::from_iter(report.stuck.iter().take(NOTES_MAX).map(of_stuck));
     let more = (report.stuck_count as usize).saturating_sub(notes.len());
     notes.extend(failing.by_ref().take(NOTES_MAX).map(of_failing));
+    // Each node reports them.
+    let missing = report.failing.iter();
+    let missing =
+        missing.filter_map(|found| Some(((&found.kind, &found.actor.name), of_missing_code(found)?)));
+    notes.extend(BTreeMap::from_iter(missing).into_values().take(NOTES_MAX));
     let rest = match (more, failing.next()) {
         (0, None) => return notes,
         (0, Some(_)) => "further actors have failed".to_owned(),
@@ -33,6 +41,29 @@ pub fn of_actors(cluster: &ClusterStatus) -> Vec<Note> {
     };
     notes.push(Note::new(rest, "`clinch status --json` names more of them, in `troubles`").notice());
     notes
+}
+
+fn of_missing_code(found: &Failing) -> Option<Note> {
+    let Failing { actor, action, .. } = found;
+    let (text, advice) = match found.kind.as_str() {
+        kind if kind == Needs::Actor.name() => (
+            format!(
+                "stored actors have the type {:?}, which node {} lacks, such as {actor}",
+                actor.name, found.node
+            ),
+            "if it was renamed, its callers get new, empty actors. Give it its old name with `#[clinch::actor(name = \"..\")]`, or destroy \
+             these actors",
+        ),
+        kind if kind == Needs::Send.name() => (
+            format!(
+                "sends of `{action}` wait, because the type of their target ({}) is not registered",
+                actor.name
+            ),
+            "register it with `Registry::actor`, or start its runner. `clinch sends ls` lists them",
+        ),
+        _ => return None,
+    };
+    Some(Note::new(visible(&text).into_owned(), advice))
 }
 
 fn of_stuck(turn: &StuckTurn) -> Note {

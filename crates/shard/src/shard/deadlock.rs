@@ -1,0 +1,24 @@
+//! The error of a call that its own target waits for.
+
+use clinch_actor::ActorMeta;
+use clinch_actor::trouble::Who;
+use clinch_types::{ActorError, ActorId, CallError, code, group};
+
+/// `chain` has the actors that wait for the call.
+pub(crate) fn deadlock(target: &ActorMeta, chain: &[ActorId]) -> CallError {
+    let (who, id) = (Who::from(target), target.id);
+    let cycle = Vec::from_iter(chain.iter().chain([&id]).map(ToString::to_string)).join(" -> ");
+    let (what, remedy) = match chain.last() == Some(&id) {
+        true => (
+            "calls itself",
+            "Call the method on `self`, or use `.send()` in place of `.await`",
+        ),
+        false => (
+            "is called by an actor that it has called",
+            "Use `.send()` in place of `.await` for one of these calls",
+        ),
+    };
+    let message =
+        format!("deadlock: {who} {what}, and its running turn waits for the answer ({cycle}). {remedy}");
+    ActorError::new(group::ACTOR, code::DEADLOCK, message).into()
+}
