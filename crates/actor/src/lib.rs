@@ -29,6 +29,7 @@ pub use cbor::{Any, DEPTH_MAX as CBOR_DEPTH_MAX, Rest, decode, encode_around, to
 #[cfg(feature = "sql")]
 pub use clinch_sql::{limit_statement_memory, use_scratch_folder};
 pub use collections::{AsMapKey, Items, List, Map, MapKey, MapPrefix};
+pub use context::call_sessions::{CallSession, CallSessions};
 pub use context::causes::cause_in;
 pub use context::conn::{Access, CLOSE_REASON_MAX, Conn, ConnHooks, ConnSeat, Frame, Visit};
 pub use context::ctx::Ctx;
@@ -64,7 +65,7 @@ pub use define::typed::TypeOf;
 #[cfg(feature = "typescript")]
 pub use define::typescript::{ActorTypes, InTypeScript, Signature, TellTypes, TypeScriptError, WideIntegers};
 pub use error::{ActionResult, BoxError, Error, IntoActionError, Result};
-pub use handle::caller::{Answered, BoxFuture, Caller, OutgoingCall, OwnRequest};
+pub use handle::caller::{Answered, BoxFuture, Caller, OutgoingCall, OwnRequest, Replied};
 pub use handle::connection::{ConnStatus, Connection, Events};
 pub use handle::socket::RawSocket;
 pub use handle::{Call, CallWithMeta, IDEMPOTENCY_KEY_MAX, IntoWallMs, RawHandle};

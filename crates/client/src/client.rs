@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_actor::{Actor, Answered, Body, BoxFuture, Caller, Error, IntoKey, OutgoingCall, RawHandle};
+use clinch_actor::{
+    Actor, Answered, Body, BoxFuture, Caller, Error, IntoKey, OutgoingCall, RawHandle, Replied,
+};
 use clinch_transport::{
     CertBundle, IdentityError, PeerId, RefuseAll, Sockets, Transport, TransportConfig, UdpSockets,
 };
@@ -107,6 +109,10 @@ impl Caller for Cluster {
         self.0.call(call)
     }
 
+    fn call_of_turn(&self, call: OutgoingCall) -> BoxFuture<'static, Replied> {
+        self.0.call_of_turn(call)
+    }
+
     fn call_plain(
         &self,
         call: PlainCall,
@@ -136,6 +142,15 @@ impl Caller for View {
     fn call(&self, call: OutgoingCall) -> BoxFuture<'static, Result<CallReply, Error>> {
         let (router, mut call) = (self.router.clone(), RoutedCall::of(call));
         Box::pin(async move { router.respond(&mut call).await.into_result().map_err(Error::from) })
+    }
+
+    fn call_of_turn(&self, call: OutgoingCall) -> BoxFuture<'static, Replied> {
+        let (router, mut call) = (self.router.clone(), RoutedCall::of(call));
+        Box::pin(async move {
+            let response = router.respond(&mut call).await;
+            let is_stored = response.is_stored();
+            (response.into_result().map_err(Error::from), is_stored)
+        })
     }
 
     fn call_plain(

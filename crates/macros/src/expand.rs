@@ -228,6 +228,7 @@ fn action(method: &Method, actor: &Type, krate: &Path) -> TokenStream {
     });
     let aliases = &method.aliases;
     let internal = method.is_internal.then(|| quote!(.internal()));
+    let repeatable = method.is_repeatable.then(|| quote!(.repeatable()));
     let returns = Returns::of(&method.output, actor, krate);
     let value = returns.unwrap(invoke(method, actor), krate);
     let reply = quote_spanned!(returns.span=> #krate::__private::reply(&__value));
@@ -247,7 +248,7 @@ fn action(method: &Method, actor: &Type, krate: &Path) -> TokenStream {
     };
     quote! {
         #(#cfgs)*
-        let __spec = __spec.#run #arguments #internal #(.alias(#aliases))*;
+        let __spec = __spec.#run #arguments #internal #repeatable #(.alias(#aliases))*;
     }
 }
 

@@ -28,6 +28,7 @@ use syn::parse_macro_input;
 /// the context; all others are positional arguments. Names on the wire are camelCase; `#[action(name = "..")]` sets
 /// another name. `#[action(alias = "..")]` keeps an earlier name on the wire working, for callers and stored schedules.
 /// `#[action(internal)]` refuses publishable and scoped tokens, and is left out of generated clients.
+/// `#[action(repeatable)]` lets a rerun after a failover repeat the calls that the action awaits, and its updates.
 ///
 /// `#[workflow]` marks an `async fn fulfil(w: Flow<Self>, ..)` whose runs survive all failures. `#[workflow(version = 2)]`
 /// sets its version, and `name = ".."` its name on the wire. The handle gets `fulfil(..)` for a new run, and

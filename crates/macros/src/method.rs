@@ -65,6 +65,7 @@ pub(crate) struct Method {
     /// Further names of an action.
     pub(crate) aliases: Vec<String>,
     pub(crate) is_internal: bool,
+    pub(crate) is_repeatable: bool,
     pub(crate) ident: Ident,
     pub(crate) receiver: Receiver,
     pub(crate) ctx: CtxParam,
@@ -98,9 +99,10 @@ impl Method {
         let sig = &function.sig;
         check_plain(sig)?;
         let (receiver, ctx, conn, params) = inputs(sig)?;
-        let (mut aliases, mut is_internal) = (Vec::new(), false);
+        let (mut aliases, mut is_internal, mut is_repeatable) = (Vec::new(), false, false);
         let role = if mark.path().is_ident("action") {
-            Role::Action(action_name(&mark, &sig.ident, &mut aliases, &mut is_internal)?)
+            let flags = [("internal", &mut is_internal), ("repeatable", &mut is_repeatable)];
+            Role::Action(action_name(&mark, &sig.ident, &mut aliases, flags)?)
         } else {
             Role::Hook(hook_name(&mark, &sig.ident)?)
         };
@@ -113,6 +115,7 @@ impl Method {
             role,
             aliases,
             is_internal,
+            is_repeatable,
             ident: sig.ident.clone(),
             receiver,
             ctx,
@@ -344,19 +347,21 @@ fn action_name(
     mark: &Attribute,
     ident: &Ident,
     aliases: &mut Vec<String>,
-    is_internal: &mut bool,
+    mut flags: [(&str, &mut bool); 2],
 ) -> syn::Result<String> {
     let mut name = camel_case(ident);
     let mut span = ident.span();
     if !matches!(mark.meta, syn::Meta::Path(_)) {
         mark.parse_nested_meta(|meta| {
-            if meta.path.is_ident("internal") {
-                *is_internal = true;
+            if let Some((_, flag)) = flags.iter_mut().find(|(name, _)| meta.path.is_ident(name)) {
+                **flag = true;
                 return Ok(());
             }
             let is_alias = meta.path.is_ident("alias");
             if !is_alias && !meta.path.is_ident("name") {
-                return Err(meta.error("unknown argument; `#[action]` knows: name, alias, internal"));
+                return Err(
+                    meta.error("unknown argument; `#[action]` knows: name, alias, internal, repeatable")
+                );
             }
             let literal: LitStr = meta.value()?.parse()?;
             if is_alias {

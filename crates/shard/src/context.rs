@@ -26,6 +26,8 @@ pub struct Context {
     pub id: ShardId,
     /// The cluster whose grants count: this one, or the one whose backup it has restored.
     pub cluster: ClusterId,
+    /// This cluster, also after a restore.
+    pub own_cluster: ClusterId,
     /// This node.
     pub node: NodeId,
     /// The region of new actors.
@@ -74,17 +76,19 @@ pub struct Context {
     pub replicas: Box<dyn Fn() -> Replicas + Send + Sync>,
     /// The number of the next turn. Begins at 1.
     pub turns: AtomicU64,
+    /// How often this node has taken the shard over.
+    pub take_overs: AtomicU64,
 }
 
 /// Tells the ownerships of a shard on this node apart. Epochs do not: a node can give its shard up, and take it over again in the same
 /// term, while messages of the earlier ownership are under way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Ownership(u64);
+pub(crate) struct Ownership(pub(crate) u64);
 
 impl Context {
     /// Begins an ownership.
     pub(crate) fn next_ownership(&self) -> Ownership {
-        Ownership(self.next_turn())
+        Ownership(self.take_overs.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
     /// The number of the next turn. No number is used twice, not even by a later ownership, because a turn of an earlier one

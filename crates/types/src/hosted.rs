@@ -63,6 +63,13 @@ pub fn text_in(arguments: &[u8]) -> Option<&str> {
     str::from_utf8(rest.get(..u32::from_be_bytes(*len) as usize)?).ok()
 }
 
+/// The bytes behind that text. Empty if there is none.
+pub fn bytes_in(arguments: &[u8]) -> &[u8] {
+    // An array, and two heads with their lengths.
+    let start = text_in(arguments).map(|text| 11 + text.len());
+    start.and_then(|start| arguments.get(start..)).unwrap_or_default()
+}
+
 /// Adds an idempotency key to the [`arguments`] of a [`CALL`].
 pub fn add_key(arguments: &mut Vec<u8>, key: &str) {
     if text_in(arguments).is_some() {

@@ -10,6 +10,7 @@ pub const LAYOUT_NEWEST: u8 = 10;
 
 /// The features that are off until a cluster has [`LAYOUT_NEWEST`], in words for operators.
 pub const OFF_BEFORE_NEWEST: &[&str] = &[
+    "protection of awaited calls and updates against reruns",
     "keys of steps from all their inputs",
     "answers of steps beyond 24 hours",
     "refusal of used ids of runs",

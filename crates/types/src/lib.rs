@@ -21,6 +21,7 @@ pub mod keyed;
 pub mod kind;
 mod layout;
 pub mod limits;
+mod names;
 pub mod pem;
 pub mod probe;
 pub mod relay;
@@ -53,6 +54,7 @@ pub use ids::{
 pub use info::{ActorInfo, ActorLook, ActorStatus, ActorView, ActorWarning, Crash, ListRequest, ViewReply};
 pub use key::{Key, KeyError, hash_128, slot_of};
 pub use layout::{LAYOUT_NEWEST, LAYOUT_OLDEST, OFF_BEFORE_NEWEST};
+pub use names::CallNames;
 pub use request::{BatchedSend, CallRequest, Dedup, SendBatch};
 pub use response::{CallResponse, Outcome};
 pub use route::{NodeRoute, RouteMap, ShardRoute};

@@ -3,7 +3,9 @@
 //! Invariant: each field has one meaning.
 //! Not here: targets and operations (`call`), the bytes (`wire`).
 
-use crate::{ActorError, ActorId, CallOp, ClientContext, Consistency, RegionHint, RequestId, Target, limits};
+use crate::{
+    ActorError, ActorId, CallNames, CallOp, ClientContext, Consistency, RegionHint, RequestId, Target, limits,
+};
 
 /// One call.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,6 +36,8 @@ pub struct CallRequest {
     pub trace: [u8; 25],
     /// Where the key may belong, in a cluster with several regions.
     pub region_hint: Option<RegionHint>,
+    /// Set if a turn awaits the call, and may run again. Only in a cluster with the newest layout.
+    pub names: Option<Box<CallNames>>,
 }
 
 /// Where the id of a request comes from, and so how long its answer is kept.
@@ -83,6 +87,7 @@ impl CallRequest {
             params: None,
             trace: [0; 25],
             region_hint: None,
+            names: None,
         }
     }
 

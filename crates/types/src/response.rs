@@ -10,7 +10,7 @@ use crate::{CallError, CallReply, Grant};
 pub struct CallResponse<T = CallReply> {
     /// How the call has ended.
     pub outcome: Outcome<T>,
-    /// What became of the idempotency key of an HTTP request. Only with a reply or a [`CallError::Failed`].
+    /// What became of the idempotency key of an HTTP request, or of the names of a call. Only with a reply or a [`CallError::Failed`].
     pub idempotency: Option<Idempotency>,
 }
 
@@ -46,6 +46,11 @@ impl<T> CallResponse<T> {
             Outcome::Done(reply) => Some(reply),
             Outcome::Redirect(_) | Outcome::Failed(_) => None,
         }
+    }
+
+    /// Whether the target has stored this answer under the names of the call.
+    pub fn is_stored(&self) -> bool {
+        self.idempotency == Some(Idempotency::First)
     }
 
     /// Says what became of the idempotency key, unless the outcome leaves that open.

@@ -207,10 +207,30 @@ fn written(outcome: Outcome, idempotency: Option<Idempotency>, op: &CallOp) -> V
     let response = CallResponse::from(outcome).with_idempotency(idempotency);
     let bytes = codec::encode(&wire::pack_response(response.clone())).unwrap();
     assert_eq!(
-        wire::unpack_response(codec::decode(&bytes).unwrap(), op),
+        wire::unpack_response(
+            codec::decode(&bytes).unwrap(),
+            &CallRequest {
+                op: op.clone(),
+                ..request()
+            }
+        ),
         response
     );
     bytes
+}
+
+#[test]
+fn names_follow_the_released_fields() {
+    let names = clinch_types::CallNames {
+        content: 11,
+        position: 12,
+        namespace: 13,
+        fence: SessionId(14),
+        ownership: 15,
+        stores_refusal: true,
+    };
+    let client = &[0, 1, 11, 12, 13, 14, 15, 1];
+    Parts { client, ..PLAIN }.assert_is(|request| request.names = Some(Box::new(names)));
 }
 
 #[test]

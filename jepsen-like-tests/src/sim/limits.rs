@@ -25,14 +25,20 @@ fn highest(seed: u64, name: &str) -> usize {
 /// The size of a segment in a run with the fault `small-limits`.
 pub(super) const SMALL_SEGMENT: u64 = 4 << 10;
 
+/// The other half of the clusters begin as upgraded ones, and get the newest layout among the faults.
+pub(super) fn begins_with_newest_layout(seed: u64) -> bool {
+    seed / 4 % 2 == 1
+}
+
 fn value(seed: u64, are_small: bool, has_shop: bool, name: &str) -> usize {
     match name {
         // As in production, the log has room for at least eight segments.
         "storage.log_bytes" if are_small => (8 * SMALL_SEGMENT as usize) << (seed % 2),
         "storage.waiting_bytes" | "verification.log_bytes" if are_small => 2048 << (seed / 2 % 6),
         "storage.log_bytes" | "storage.waiting_bytes" | "verification.log_bytes" => usize::MAX,
-        // Half of the clusters begin as upgraded ones, and get the newest layout among the faults.
-        "layout.first" => usize::from(clinch_types::LAYOUT_OLDEST) + (seed / 4 % 2) as usize,
+        "layout.first" => {
+            usize::from(clinch_types::LAYOUT_OLDEST) + usize::from(begins_with_newest_layout(seed))
+        }
         "slow_votes.kept_s" => 1 + (seed % 2) as usize,
         // Each restore of the shop reads all records of the cluster, and should end before the faults do.
         "backup.page" | "discard.step" if has_shop => highest(seed, name).saturating_mul(16),

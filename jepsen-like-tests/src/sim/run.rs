@@ -23,6 +23,7 @@ use super::clients::orders::Orders;
 use super::clients::restores::Restores;
 use super::clients::roles::Role;
 use super::clients::stale_readers::Suspects;
+use super::clients::stalls::{Stall, Stalls};
 use super::clients::websockets::SocketClients;
 use super::clients::{Crew, Manner};
 use super::faults::{Fault, Plan};
@@ -181,6 +182,7 @@ pub(super) fn registry(shop: &Shop, has_backups: bool) -> Registry {
         .actor::<Buyer>()
         .actor::<Order>()
         .actor::<Sender>()
+        .actor::<Stall>()
         .data(shop.clone());
     // The nodes tell each other their types, so a further one would change what all other seeds do.
     if has_backups {
@@ -377,7 +379,7 @@ fn live(
     let mut look_at = sim.now();
     let mut listeners = Listeners::default();
     let (mut groups, mut crowd) = (Groups::default(), Crowd::default());
-    let mut orders = Orders::new(crew.shop.clone());
+    let (mut orders, mut stalls) = (Orders::new(crew.shop.clone()), Stalls::default());
     while sim.now() < until {
         nemesis.tick(sim);
         step(sim);
@@ -395,6 +397,7 @@ fn live(
                 let copied = callers.copies.namespace();
                 crowd.tend(sim, copied);
                 orders.tend(sim);
+                stalls.tend(sim);
                 sends.tend(sim, crew);
                 restores.iter_mut().for_each(|all| all.tend(sim, copied));
             }
@@ -422,6 +425,7 @@ fn live(
     changes_end(sim, grows, &mut nemesis, broken);
     last_calls(sim, crew, broken)?;
     orders.end(sim, &mut nemesis, broken)?;
+    nemesis.fired.add("naive-sale", stalls.end(sim, broken)?);
     nemesis.fired.add("send-failed", sends.end(sim, broken));
     let restored = restores.map_or(Ok(0), |all| all.end(sim, broken))?;
     shop.map_or(Ok(()), |shop| shop.audit(sim, &mut nemesis.fired, broken))?;

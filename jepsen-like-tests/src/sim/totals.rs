@@ -29,6 +29,7 @@ const CONDITIONS: [&str; 19] = [
     "two-damaged",
     "verification.deferred",
     "workflow-continued",
+    "naive-sale",
 ];
 /// Each needs one hit for so many seeds: 100 in 300.
 const SEEDS_PER_HIT: u64 = 3;

@@ -124,7 +124,8 @@ impl Turn {
     }
 
     /// Makes this turn the next update of `parent`, before it runs.
-    pub fn set_parent(&self, parent: &Self) {
+    pub fn set_parent(&self, parent: &std::sync::Arc<Self>) {
+        self.note_parent(parent);
         self.spans.continue_from(&parent.spans);
         let step = parent.attempt_of_step().map(|_| parent.request);
         let may_run_again = parent.may_run_again();

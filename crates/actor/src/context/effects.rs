@@ -254,14 +254,18 @@ pub struct Effects {
 impl Effects {
     /// Whether there is nothing to make durable. A request to sleep alone is not stored.
     pub fn is_empty(&self) -> bool {
-        self.kv.is_empty()
-            && self.schedules.is_empty()
-            && self.events.is_empty()
-            && self.sends.is_empty()
-            && self.queue.is_empty()
-            && self.conns.is_empty()
-            && self.pages.is_none()
-            && !self.save
-            && !self.destroy
+        self.events.is_empty() && !self.outlast_events()
+    }
+
+    /// Whether there is something to make durable besides events.
+    pub fn outlast_events(&self) -> bool {
+        !self.kv.is_empty()
+            || !self.schedules.is_empty()
+            || !self.sends.is_empty()
+            || !self.queue.is_empty()
+            || !self.conns.is_empty()
+            || self.pages.is_some()
+            || self.save
+            || self.destroy
     }
 }

@@ -1,5 +1,6 @@
 //! What a turn can use beside its state: KV, queues, schedules and connections, and the effects that it records.
 
+pub(crate) mod call_sessions;
 pub(crate) mod causes;
 pub(crate) mod conn;
 mod cron_time;
@@ -12,6 +13,7 @@ pub(crate) mod kv_iter;
 pub(crate) mod leases;
 pub(crate) mod life;
 pub(crate) mod meta;
+pub(crate) mod named_calls;
 pub(crate) mod partial_reads;
 pub(crate) mod queue;
 pub(crate) mod queue_search;

@@ -7,7 +7,7 @@
 use std::any::{Any, TypeId};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use clinch_types::{ActorId, CallOp, Epoch, NodeId, RegionId, RequestId, SessionId, WallMs, group, hash_128};
@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::causes::Causes;
 use super::effects::EFFECTS_MAX;
+use super::named_calls::NamedCalls;
 use super::partial_reads::PartialReads;
 use crate::database::{PageStore, PagesOut};
 use crate::trace::TurnSpans;
@@ -136,6 +137,10 @@ pub trait Host: Send + Sync + 'static {
     fn epoch(&self) -> Epoch;
     /// The [`Caller`] for calls to other actors.
     fn caller(&self) -> Arc<dyn Caller>;
+    /// The sessions for the calls that turns await. `None` if those get no names.
+    fn call_sessions(&self) -> Option<&Arc<crate::CallSessions>> {
+        None
+    }
     /// The actor's open connections, ordered by id, as of the last executed turn.
     fn conns(&self, actor: ActorId) -> Vec<Arc<ConnSeat>> {
         let _unused = actor;
@@ -278,13 +283,18 @@ struct Ledger {
     only_reads: bool,
     /// The turn runs the action of a send, or an update of that action.
     is_sent: bool,
-    /// Its calls and updates that may have taken effect, and would do so again in a second run.
+    /// Its updates and calls without names that may have taken effect, and would do so again in a second run.
     lasting: u32,
     /// The number of the attempt and the calls of its step, if the turn is that of a workflow's step.
     attempt: Option<(u64, Arc<StepCalls>)>,
     causes: Option<Box<Causes>>,
     awaited: Option<Box<Awaited>>,
     partial_reads: Option<Box<PartialReads>>,
+    calls: Option<Box<NamedCalls>>,
+    /// Its calls get no names any more.
+    has_stopped_naming: bool,
+    /// The action whose update it is.
+    parent: Option<Weak<Turn>>,
 }
 
 /// One recorded effect.
@@ -384,6 +394,29 @@ impl Turn {
         work(&mut self.ledger.lock().partial_reads)
     }
 
+    pub(super) fn named_calls<T>(&self, work: impl FnOnce(&mut NamedCalls) -> T) -> T {
+        work(self.ledger.lock().calls.get_or_insert_default())
+    }
+
+    /// `last` runs if the turn has made calls.
+    pub(super) fn stop_naming<T>(&self, last: impl FnOnce(&mut NamedCalls) -> Option<T>) -> Option<T> {
+        let mut ledger = self.ledger.lock();
+        ledger.has_stopped_naming = true;
+        last(ledger.calls.as_mut()?)
+    }
+
+    pub(super) fn note_parent(&self, parent: &Arc<Self>) {
+        self.ledger.lock().parent = Some(Arc::downgrade(parent));
+    }
+
+    /// The turn that awaits the calls of this turn's handles, while it runs. An update can only return a handle to its action.
+    pub(super) fn calling_turn(self: &Arc<Self>) -> Option<Arc<Self>> {
+        let parent = self.ledger.lock().parent.clone();
+        let turn = parent.map_or_else(|| Some(self.clone()), |parent| parent.upgrade())?;
+        let has_stopped = turn.ledger.lock().has_stopped_naming;
+        (!has_stopped).then_some(turn)
+    }
+
     pub(super) fn own_cause(&self) -> Option<RequestId> {
         self.ledger.lock().causes.as_ref()?.own
     }
@@ -470,7 +503,12 @@ impl Turn {
 
     /// Whether the turn can run again without repeating a call or an update that may have taken effect.
     pub fn is_repeatable(&self) -> bool {
-        self.ledger.lock().lasting == 0
+        let ledger = self.ledger.lock();
+        ledger.lasting == 0 && !ledger.calls.as_deref().is_some_and(NamedCalls::may_have_written)
+    }
+
+    pub(super) fn has_lasting(&self) -> bool {
+        self.ledger.lock().lasting > 0
     }
 
     /// Awaits a call or an update that a roll-back of this turn does not undo.

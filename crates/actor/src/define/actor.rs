@@ -277,6 +277,15 @@ impl<A: Actor> Spec<A> {
         self
     }
 
+    /// Lets a rerun of the action that was added last repeat its awaited calls and its updates.
+    #[must_use]
+    pub fn repeatable(mut self) -> Self {
+        if let Some(last) = self.infos.last_mut() {
+            last.is_repeatable = true;
+        }
+        self
+    }
+
     /// Says how the action that was added last decodes its arguments. A schedule whose arguments do not fit then waits for other code.
     #[must_use]
     pub fn arguments(mut self, decode: ArgumentsFn) -> Self {
@@ -415,6 +424,7 @@ impl<A: Actor> Spec<A> {
             name,
             kind,
             is_internal: false,
+            is_repeatable: false,
         });
         self.runs.push(run);
         self

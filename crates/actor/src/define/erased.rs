@@ -34,6 +34,8 @@ pub struct ActionInfo {
     pub kind: ActionKind,
     /// Whether publishable and scoped tokens are refused.
     pub is_internal: bool,
+    /// Whether a rerun repeats its awaited calls and its updates.
+    pub is_repeatable: bool,
 }
 
 /// A lifecycle hook of an actor.

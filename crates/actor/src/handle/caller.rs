@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_types::{
-    ActorId, CallOp, CallReply, CallRequest, ClientContext, ConnId, Consistency, Dedup, PlainCall, RegionId,
-    RequestId, Target, TraceContext, keyed, planted,
+    ActorId, CallNames, CallOp, CallReply, CallRequest, ClientContext, ConnId, Consistency, Dedup, PlainCall,
+    RegionId, RequestId, Target, TraceContext, keyed, planted,
 };
 
 use crate::{Body, Error};
@@ -19,10 +19,23 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// The outcome of a raw HTTP request: the reply, and the body of the response if it is streamed.
 pub type Answered = (CallReply, Option<Body>);
 
+/// The result of a call, and whether its target has stored it under the [names](OutgoingCall::names) of the call.
+pub type Replied<T = CallReply> = (Result<T, Error>, bool);
+
 /// Carries calls to their actors.
 pub trait Caller: Send + Sync + 'static {
     /// Returns the reply or an error; never waits without bound. Retries happen inside, all under one request id.
     fn call(&self, call: OutgoingCall) -> BoxFuture<'static, Result<CallReply, Error>>;
+
+    /// As [`Caller::call`], for a call that a turn awaits. Without word from the target, each reply counts as stored.
+    fn call_of_turn(&self, call: OutgoingCall) -> BoxFuture<'static, Replied> {
+        let answer = self.call(call);
+        Box::pin(async move {
+            let result = answer.await;
+            let is_stored = result.is_ok();
+            (result, is_stored)
+        })
+    }
 
     /// As [`Caller::call`], for an action without options. Callers that send it over the network save its conversion.
     fn call_plain(
@@ -81,12 +94,14 @@ pub struct OutgoingCall {
     pub cause: Option<Box<RequestId>>,
     /// CBOR of the connection parameters.
     pub params: Option<Bytes>,
-    /// The request id, where the caller stores it itself to repeat the call after a restart. `None` draws a new one.
+    /// The request id, where the caller numbers its calls itself. `None` draws a new one.
     pub request: Option<OwnRequest>,
     /// How the call reaches the actor, when it opens a connection or travels over one.
     pub client: Option<Box<ClientContext>>,
     /// The span of the caller.
     pub trace: Option<TraceContext>,
+    /// As [`CallRequest::names`].
+    pub names: Option<Box<CallNames>>,
 }
 
 impl OutgoingCall {
@@ -106,6 +121,7 @@ impl OutgoingCall {
             request: None,
             client: None,
             trace: None,
+            names: None,
         }
     }
 
@@ -121,6 +137,7 @@ impl OutgoingCall {
             chain: self.chain,
             has_unblocked_caller: self.has_unblocked_caller,
             cause: self.cause,
+            names: self.names,
             client: self.client,
             trace: self.trace.map_or([0; 25], TraceContext::to_bytes),
             params: self.params.map(Vec::from),
@@ -146,11 +163,11 @@ impl OutgoingCall {
     }
 }
 
-/// A request id that its caller stores itself.
+/// A request id that the caller has chosen, not the router.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OwnRequest {
     /// The id.
     pub id: RequestId,
-    /// [`Dedup::Send`] or [`Dedup::OwnId`].
+    /// How the owner recognises a retry.
     pub dedup: Dedup,
 }

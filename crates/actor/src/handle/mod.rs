@@ -4,12 +4,13 @@
 //! the call.
 //! Not here: carrying calls (implementations of [`Caller`]), the methods of typed handles (generated).
 
+mod awaited;
 pub(crate) mod caller;
 pub(crate) mod connection;
 mod fetch;
 pub(crate) mod socket;
 
-use std::future::{IntoFuture, ready};
+use std::future::IntoFuture;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -27,8 +28,8 @@ use crate::context::delays::start_of_schedule;
 use crate::context::turn::Effect;
 use crate::define::args;
 use crate::{
-    Answered, Body, BoxFuture, Caller, Error, IntoKey, MissedTick, OutgoingCall, QueueHandle, Region,
-    ScheduleEntry, ScheduleId, ScheduleOp, Schedules, SendOut, Timing, Turn,
+    BoxFuture, Caller, Error, IntoKey, MissedTick, OutgoingCall, QueueHandle, Region, ScheduleEntry,
+    ScheduleId, ScheduleOp, Schedules, SendOut, Timing, Turn,
 };
 use connection::no_connections;
 
@@ -659,94 +660,6 @@ impl<R> Call<R> {
         };
         turn.life.own_action(&name)?;
         Ok((turn, name, args.into(), self.missed))
-    }
-
-    fn perform(self) -> BoxFuture<'static, Result<CallReply, Error>> {
-        if let Self {
-            route: Route::Outside(caller),
-            call: Ok(Form::Plain(call, timeout)),
-            ..
-        } = self
-        {
-            return caller.call_plain(call, timeout);
-        }
-        let of_step = match &self.route {
-            Route::Turn(turn) | Route::Me(turn) => turn.calls_of_step(),
-            Route::Outside(_) => None,
-        };
-        self.start(|caller, call| match of_step {
-            Some(calls) => calls.call(call, |call| caller.call(call)),
-            None => caller.call(call),
-        })
-    }
-
-    /// Performs a raw request, with its body if that is streamed.
-    pub(crate) fn exchange(self, body: Option<Body>) -> BoxFuture<'static, Result<Answered, Error>> {
-        self.start(|caller, call| caller.exchange(call, body))
-    }
-
-    /// Starts the call. Its turn notes a call that it could not safely repeat.
-    fn start<T: Send + 'static>(
-        self,
-        carry: impl FnOnce(&dyn Caller, OutgoingCall) -> BoxFuture<'static, Result<T, Error>>,
-    ) -> BoxFuture<'static, Result<T, Error>> {
-        let turn = match &self.route {
-            Route::Turn(turn) | Route::Me(turn) => Some(turn.clone()),
-            Route::Outside(_) => None,
-        };
-        match (self.outgoing(), turn) {
-            (Ok((caller, call)), Some(turn)) => {
-                let is_lasting = call.idempotency_key.is_none() && call.op != CallOp::Resolve;
-                let name = crate::trouble::Awaited::name_of(&call);
-                let answer = carry(&*caller, call);
-                Box::pin(async move {
-                    // Otherwise its retries could reach an actor of a namespace that was set back meanwhile.
-                    let answer = async {
-                        turn.life
-                            .lost()
-                            .run_until_cancelled(answer)
-                            .await
-                            .unwrap_or_else(|| {
-                                let reason = "the calling actor has changed its owner".into();
-                                Err(clinch_types::CallError::Perhaps { reason }.into())
-                            })
-                    };
-                    let answer = turn.awaiting(name, answer);
-                    if is_lasting {
-                        turn.lasting(answer).await
-                    } else {
-                        answer.await
-                    }
-                })
-            }
-            (Ok((caller, call)), _) => carry(&*caller, call),
-            (Err(error), _) => Box::pin(ready(Err(error))),
-        }
-    }
-
-    /// The outgoing call and its [`Caller`].
-    fn outgoing(self) -> Result<(Arc<dyn Caller>, OutgoingCall), Error> {
-        let mut call = *self.call?.full();
-        let len = call.chain.len();
-        if len > limits::CHAIN_MAX {
-            let max = limits::CHAIN_MAX;
-            let message = format!("call chain has length {len}, at most {max} is allowed");
-            return Err(Error::invalid_request(message));
-        }
-        let turn = match self.route {
-            Route::Outside(caller) => return Ok((caller, call)),
-            Route::Turn(turn) | Route::Me(turn) => turn,
-        };
-        if call.idempotency_key.is_none() {
-            call.idempotency_key = crate::workflow::call_keys::of_call(&turn, &call);
-        }
-        turn.add_cause(&mut call)?;
-        call.trace = turn.spans.for_calls();
-        if let Some(deadline) = turn.deadline {
-            let left = deadline.saturating_duration_since(tokio::time::Instant::now());
-            call.timeout = Some(call.timeout.map_or(left, |timeout| timeout.min(left)));
-        }
-        Ok((turn.host.caller(), call))
     }
 }
 

@@ -8,12 +8,17 @@ use clinch_types::{CallOp, Consistency, codec, hash_128, hosted};
 use super::control::{RESULT, RUNS};
 use crate::{OutgoingCall, Turn};
 
+/// Whether this is a built-in action that waits for a run, or lists runs.
+pub(crate) fn only_reads(action: &str) -> bool {
+    action == RESULT || action == RUNS
+}
+
 /// `None` outside a step, and for calls that take no key.
 pub(crate) fn of_call(turn: &Turn, call: &OutgoingCall) -> Option<String> {
     let attempt = turn.attempt_of_step()?;
     let attempt = match &call.op {
         _ if call.client.is_some() || call.consistency != Consistency::Linearizable => return None,
-        CallOp::Action { name, .. } if name == RESULT || name == RUNS => return None,
+        CallOp::Action { name, .. } if only_reads(name) => return None,
         // A TypeScript actor does not say which actions only read. A step that polls one must get a new answer after each failure.
         CallOp::Action { name, .. } if name == hosted::CALL => attempt,
         CallOp::Action { .. } | CallOp::Push { .. } => 0,

@@ -105,7 +105,7 @@ impl Router {
         left: Duration,
     ) -> Attempt {
         let packed = self.remote(node, kind_for(shard, request), body, left).await?;
-        Ok(wire::unpack_response(packed, &request.op))
+        Ok(wire::unpack_response(packed, request))
     }
 
     /// The shard and the node of the first attempt, if the call needs no search.

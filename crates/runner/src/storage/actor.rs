@@ -86,6 +86,8 @@ impl Actor for Record {
                 Box::pin(async move { turns::run(record, &c, request(&c, args)?) })
             })
             .interleaved(hosted::CALL, |c, args| Box::pin(from_rust::call(c, args)))
+            // Its own marks tell whether a call has reached the runner.
+            .repeatable()
             .hook(Hook::OnWake, |record, c| {
                 Box::pin(async move {
                     if c.origin() == Origin::Create {

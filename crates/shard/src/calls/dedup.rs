@@ -174,10 +174,23 @@ impl Dedup {
         self.raised.push(session);
     }
 
-    /// Stores a floor that replaces a rejection. The session may have no answer here.
+    /// Stores a floor that replaces a rejection, or the answer to a named call. The session may have no answer here.
     pub(crate) fn keep_floor(&mut self, session: SessionId, floor: u64) {
         self.load_floor(session, floor, self.swept.after(SWEEP));
         self.raised.push(session);
+    }
+
+    /// Whether a call of this ownership may run. A fence is a session whose floor is the latest ownership of its callers.
+    pub(crate) fn pass_fence(&mut self, fence: SessionId, ownership: u64, now: WallMs) -> bool {
+        let entry = self.sessions.entry(fence).or_default();
+        if ownership < entry.floor {
+            return false;
+        }
+        if ownership > entry.floor {
+            self.raised.push(fence);
+        }
+        (entry.floor, entry.used, entry.actors) = (ownership, now, u64::MAX);
+        true
     }
 
     /// Ends the loading: sorts the ages, which expiry needs. Call it after the last [`Dedup::load`].

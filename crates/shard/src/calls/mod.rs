@@ -3,15 +3,18 @@
 //! Invariant: a call with a request number is in `pending` from its admission until its answer leaves. A retry in that time joins
 //! the pending call and is not executed.
 //! The folder also has the tables of recorded answers (`dedup`) and of rejected queue messages (`rejections`), where answers go (`reply`),
-//! the epochs that they name (`epochs`), idempotency keys (`keyed`), and reads that need no turn (`stale`).
+//! the epochs that they name (`epochs`), idempotency keys (`keyed`), what a rerun must not repeat (`named`, `unfinished`, `reruns`), and reads that need no turn (`stale`).
 //! Not here: finding the actor of a call (`crate::shard::admission`).
 
 pub(crate) mod dedup;
 pub(crate) mod epochs;
 pub(crate) mod keyed;
+pub(crate) mod named;
 pub(crate) mod rejections;
 pub(crate) mod reply;
+pub(crate) mod reruns;
 pub(crate) mod stale;
+mod unfinished;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,8 +22,8 @@ use std::sync::Arc;
 
 use clinch_types::keyed::Progress;
 use clinch_types::{
-    ActorError, ActorId, CallError, CallReply, Reaction, RequestId, SessionId, WallMs, codec, group, planted,
-    wire,
+    ActorError, ActorId, CallError, CallNames, CallReply, Reaction, RequestId, SessionId, WallMs, codec,
+    group, planted, wire,
 };
 
 use crate::calls::dedup::{Dedup, Known};
@@ -41,6 +44,8 @@ pub(crate) struct Calls {
     rejections: Rejections,
     pub(crate) keyed: keyed::Running,
     pub(crate) expiry: keyed::Expiry,
+    pub(crate) named: named::NamedCalls,
+    pub(crate) unfinished: unfinished::Unfinished,
     /// Calls that are admitted and not answered. The value holds further callers of the same request.
     pending: SeededMap<RequestId, Vec<ReplyTo>>,
     /// Those of them that an unsure retry has joined. A third attempt may still arrive.
@@ -86,6 +91,10 @@ impl Calls {
                 self.dedup.load_floor(request.session, floor, now);
             } else {
                 let record: DedupRecord = codec::decode(&value).map_err(|e| bad("dedup record", &e))?;
+                if let Some(content) = CallNames::content_in(request) {
+                    self.named.load(content, &record, 0)?;
+                    continue;
+                }
                 let now = if planted!("dedup-by-wall-clock") {
                     record.at
                 } else {
@@ -144,6 +153,15 @@ impl Calls {
         Admission::Run(reply)
     }
 
+    /// No turn that has made named calls with a lower number in this session can run again.
+    fn acknowledge(&mut self, session: SessionId, acked_below: u64) {
+        let had_rejection = self.rejections.acknowledge(session, acked_below);
+        self.dedup.acknowledge(session, acked_below);
+        if self.named.acknowledge(session, acked_below) || had_rejection {
+            self.dedup.keep_floor(session, acked_below);
+        }
+    }
+
     /// Call it before a send is admitted. The answer to a send settles all earlier ones of its queue, even in the promoted copy of a
     /// namespace, which has no floors.
     pub(crate) fn settle_earlier_sends(&mut self, session: SessionId) {
@@ -194,13 +212,21 @@ impl Calls {
     }
 
     /// The answer of a request leaves. Returns further callers that wait for it.
-    pub(crate) fn answered(&mut self, request: RequestId) -> Vec<ReplyTo> {
+    pub(crate) fn answered(&mut self, request: RequestId, reply: &mut ReplyTo) -> Vec<ReplyTo> {
         self.keyed.answered(request);
+        self.unfinished.answered(request);
         self.joined_by_unsure.remove(&request);
-        match request.seq {
+        let mut others = match request.seq {
             0 => Vec::new(),
             _ => self.pending.remove(&request).unwrap_or_default(),
+        };
+        if let Some(content) = CallNames::content_in(request) {
+            if self.named.is_stored(content) {
+                others.iter_mut().chain([reply]).for_each(ReplyTo::mark_stored);
+            }
+            self.named.answered(content);
         }
+        others
     }
 
     /// Number of calls with a request number that wait for their answer.
@@ -223,6 +249,11 @@ impl Calls {
     ) {
         if request.seq == 0 {
             return;
+        }
+        self.reply_stored(commit, request);
+        if let Some(content) = CallNames::content_in(request) {
+            let answer = Some(Ok(reply.output.clone()));
+            return self.named.store(commit, content, (reply.meta, answer), now);
         }
         if long && self.keyed.has(request) {
             let progress = Progress::Ended(Ok(reply.output.clone()));
@@ -259,7 +290,8 @@ impl Calls {
             long: true,
             reply: CallReply::clone(&reply),
         };
-        found.map(|(request, reply)| (request, record(reply))).collect()
+        let found = found.map(|(request, reply)| (request, record(reply)));
+        found.chain(self.named.of_actor(id)).collect()
     }
 
     /// The records of the floors that move with an actor. Without them, the next region would execute a late copy of a request
@@ -298,6 +330,10 @@ impl Calls {
         now: WallMs,
     ) {
         commit.put_encoded(keys::dedup(request), codec::encode(&record), "a dedup record");
+        if let Some(content) = CallNames::content_in(request) {
+            let loaded = self.named.load(content, &record, commit.filling());
+            return loaded.unwrap_or_else(|error| commit.unreadable(&error));
+        }
         let reply = Arc::new(record.reply);
         self.dedup
             .record(request, commit.filling(), now, record.long, reply);
@@ -311,7 +347,10 @@ impl Calls {
         seq: u64,
         now: WallMs,
     ) {
-        if request.seq > 0 {
+        if let Some(content) = CallNames::content_in(request) {
+            let answer = Some(Ok(reply.output.clone()));
+            self.named.remember(content, (reply.meta, answer), seq, now);
+        } else if request.seq > 0 {
             self.dedup
                 .record(request, seq, now, long, Arc::new(reply.clone()));
         }
@@ -352,12 +391,13 @@ impl Calls {
 
     /// Whether so many expired answers wait for their deletion that it must not wait for the next batch.
     pub(crate) fn has_much_garbage(&self) -> bool {
-        self.dedup.garbage_len() > GARBAGE_MAX
+        self.dedup.garbage_len() + self.named.garbage_len() > GARBAGE_MAX
     }
 
     /// Writes the deletion of expired and acknowledged answers. Called before each batch is cut, so it rarely needs a batch of
     /// its own.
     pub(crate) fn clear(&mut self, commit: &mut Commit, now: WallMs) {
+        self.named.clear(commit);
         let cleared = self.dedup.clear();
         for request in cleared.records {
             commit.write(keys::dedup(request), Write::Delete);

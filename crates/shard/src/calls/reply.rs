@@ -28,7 +28,7 @@ pub enum ReplyTo {
     Local(oneshot::Sender<CallResponse>),
     /// To a gateway, which passes it on over a connection.
     Conn(ConnId, Box<ReplyTo>),
-    /// To a gateway, which tells its client what became of the idempotency key.
+    /// To a gateway, which tells its client what became of the idempotency key. Or to a turn, which learns it of its names.
     Keyed(Idempotency, Box<ReplyTo>),
     /// To the sender of a raw HTTP request. Bodies are streamed beside the answer.
     Exchange(Box<HttpSeat>),
@@ -83,6 +83,13 @@ impl ReplyTo {
                 let HttpSeat { answer, reply, .. } = *seat;
                 drop(reply.send(response.into_result().map(|result| (result, answer))));
             }
+        }
+    }
+
+    /// Tells the caller of a named call that its answer is stored.
+    pub(super) fn mark_stored(&mut self) {
+        if let Self::Keyed(idempotency, _) = self {
+            *idempotency = Idempotency::First;
         }
     }
 

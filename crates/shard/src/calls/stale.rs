@@ -14,8 +14,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use clinch_actor::trace::Source;
 use clinch_actor::{ActionKind, ActorMeta, ActorType, Durability, Life, Origin, Turn, TurnInit};
+use clinch_types::keyed::Idempotency;
 use clinch_types::{
-    ActorId, CallError, CallMeta, CallOp, CallReply, CallRequest, Consistency, Epoch, Target, Version, codec,
+    ActorId, CallError, CallMeta, CallOp, CallReply, CallRequest, CallResponse, Consistency, Epoch, Target,
+    Version, codec,
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -188,7 +190,9 @@ impl StaleRead {
             created: false,
         };
         if (found.meta.id, found.version) == (meta.actor, meta.version) {
-            return self.reply.send(outcome.map(|output| CallReply { meta, output }));
+            let response = CallResponse::from(outcome.map(|output| CallReply { meta, output }));
+            let unstored = self.request.names.as_ref().map(|_| Idempotency::Ignored);
+            return self.reply.respond(response.with_idempotency(unstored));
         }
         self.found = found;
         match left {
@@ -217,7 +221,7 @@ impl StaleRead {
             kind: ActionKind::Shared,
             deadline: Some(began + actor_type.options().action_timeout),
             input: None,
-            host: Arc::new(ShardHost::new(self.context.clone(), applied, self.epoch)),
+            host: Arc::new(ShardHost::new(self.context.clone(), applied, self.epoch, None)),
             life: Life::new(self.found.actor_type.clone(), stop),
             fire: None,
         })

@@ -257,10 +257,10 @@ impl ConnectionTable {
         &self,
         calls: &mut Calls,
         request: RequestId,
-        reply: ReplyTo,
+        mut reply: ReplyTo,
         result: Result<CallReply, CallError>,
     ) {
-        for other in calls.answered(request) {
+        for other in calls.answered(request, &mut reply) {
             self.hand_out(other, result.clone());
         }
         self.hand_out(reply, result);

@@ -5,18 +5,19 @@
 
 use std::any::{Any, TypeId};
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use clinch_actor::database::{PageHead, PageStore};
 use clinch_actor::{
-    BoxFuture, Caller, ConnSeat, Error, Host, MessageId, ReadState, RunRecord, ScheduleEntry, ScheduleId,
-    Spawn, Stored, Turn, UpdateState,
+    BoxFuture, CallSessions, Caller, ConnSeat, Error, Host, MessageId, ReadState, RunRecord, ScheduleEntry,
+    ScheduleId, Spawn, Stored, Turn, UpdateState,
 };
 use clinch_types::{ActorId, CallError, Epoch, NodeId, WallMs, codec};
 use tokio::sync::oneshot;
 
 use crate::connections::subscribers::OpenConnections;
+use crate::context::Ownership;
 use crate::durable::pages;
 use crate::store::keys;
 use crate::store::records::{self, MessageRecord, Prefix};
@@ -58,15 +59,25 @@ pub(crate) struct ShardHost {
     provisional: Arc<Provisional>,
     epoch: Epoch,
     seats: OpenConnections,
+    /// `None` for a stale read, which no owner runs again.
+    ownership: Option<Ownership>,
+    sessions: OnceLock<Arc<CallSessions>>,
 }
 
 impl ShardHost {
-    pub(crate) fn new(context: Arc<Context>, provisional: Arc<Provisional>, epoch: Epoch) -> Self {
+    pub(crate) fn new(
+        context: Arc<Context>,
+        provisional: Arc<Provisional>,
+        epoch: Epoch,
+        ownership: Option<Ownership>,
+    ) -> Self {
         Self {
+            ownership,
             context,
             provisional,
             epoch,
             seats: OpenConnections::default(),
+            sessions: OnceLock::new(),
         }
     }
 
@@ -313,6 +324,12 @@ impl Host for ShardHost {
 
     fn caller(&self) -> Arc<dyn Caller> {
         self.context.caller.clone()
+    }
+
+    fn call_sessions(&self) -> Option<&Arc<CallSessions>> {
+        let (context, sessions, ownership) = (&self.context, &self.sessions, self.ownership?);
+        let new = || CallSessions::new(context.own_cluster, context.region, self.epoch, ownership.0);
+        (sessions.get().is_some() || (context.has_newest_layout)()).then(|| sessions.get_or_init(new))
     }
 
     fn data(&self, type_id: TypeId) -> Option<Arc<dyn Any + Send + Sync>> {

@@ -18,6 +18,7 @@ use super::repair::Repair;
 use super::{Prefetched, Shard};
 use crate::calls::Admission;
 use crate::calls::keyed::Arrived;
+use crate::calls::reruns::NamedArrival;
 use crate::diagnostics::running::WORKFLOW_RUNS;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::{PendingCall, ReplyTo, Work};
@@ -134,6 +135,7 @@ impl Shard {
         }
         let reply = crate::find::with_page(reply.over(&request), &request.op, &self.context, deadline);
         let keyed = Arrived::take(&mut request);
+        let (named, reply) = NamedArrival::take(&mut request, self.context.region, reply);
         let reply = match self.calls.admit(request.id, request.acked_below(), reply) {
             Admission::Run(reply) => reply,
             Admission::Joined => {
@@ -146,7 +148,7 @@ impl Shard {
             Admission::Settled(answer) => return self.commit.after(self.commit.horizon(), answer),
         };
         fp!("owner.admitted");
-        if let Err(error) = self.dispatch(request, keyed, found, deadline, reply) {
+        if let Err(error) = self.dispatch(request, (keyed, named), found, deadline, reply) {
             self.commit.unreadable(&error);
         }
     }
@@ -155,7 +157,7 @@ impl Shard {
     fn dispatch(
         &mut self,
         mut request: Box<CallRequest>,
-        keyed: Option<Box<Arrived>>,
+        (keyed, named): (Option<Box<Arrived>>, Option<NamedArrival>),
         found: Prefetched,
         deadline: Instant,
         reply: ReplyTo,
@@ -183,7 +185,13 @@ impl Shard {
         let Some(mut call) = self.redirect_to_home(&target, (&op, if_active), region_hint, call)? else {
             return Ok(());
         };
-        if keyed.is_some() || call.long_dedup {
+        if let Some(named) = named {
+            let now = (self.context.id, self.clock.steady());
+            match self.calls.admit_named(&mut self.commit, named, call, now) {
+                Some(admitted) => call = admitted,
+                None => return Ok(()),
+            }
+        } else if keyed.is_some() || call.long_dedup {
             if let Some(id) = self.imports.replaced(&target) {
                 // The records of its idempotency keys are replaced, too.
                 self.answer(call, Err(self.importing_error(id)));

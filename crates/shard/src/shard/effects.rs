@@ -239,7 +239,7 @@ impl Shard {
                 meta: self.call_meta(id, version, call.created),
                 output,
             };
-            if call.long_dedup && self.calls.keyed.has_updated(call.request) {
+            if self.calls.unfinished.must_store(call.request) {
                 return self.commit_answer(id, call, reply);
             }
             if let Some(request) = self.calls.delayed_attempt(&call) {
@@ -250,7 +250,7 @@ impl Shard {
             }
             return self.answer_after(seq, call, Ok(reply));
         }
-        if self.may_hold(id, &left.effects) {
+        if self.may_hold(id, &left.effects) && !self.calls.unfinished.must_store(call.request) {
             return self.hold(id, left.state, left.effects, Some((call, output)));
         }
         self.write_turn(id, left, Some((call, output)));
@@ -279,7 +279,7 @@ impl Shard {
                 self.diagnostics.turns.failed(noted, error.group(), error.code());
                 let seq = self.actors.get(&id).map_or(0, |s| s.seen());
                 let error = failed(&self.context, turn, Kind::Call, &refusals::of_turn(turn, error));
-                self.answer_failed(id, seq, call, error);
+                self.answer_after(seq, call, Err(error));
             }
         }
     }
@@ -365,22 +365,6 @@ impl Shard {
             // A call without a request id has no record.
             false => self.commit.after(self.commit.horizon(), release),
         }
-    }
-
-    /// Answers an action that has failed without holding the state. Its updates stay, so its idempotency key may need the error.
-    pub(super) fn answer_failed(
-        &mut self,
-        id: ActorId,
-        seq: u64,
-        call: PendingCall,
-        error: clinch_types::CallError,
-    ) {
-        let meta = self.call_meta(id, self.version_of(id), call.created);
-        let recorded = self
-            .calls
-            .keyed
-            .failed(&mut self.commit, call.request, meta, &error);
-        self.answer_after(recorded.unwrap_or(seq), call, Err(error));
     }
 
     /// Records an answer for retries, in the batch that has the effects of the call. Returns it, to leave with that batch.
@@ -504,9 +488,17 @@ impl Shard {
             self.begin_spawns(id, turn, false);
             return false;
         }
-        let destroy = left.effects.destroy;
+        // A stream of events may begin again.
+        let (destroy, is_lasting) = (
+            left.effects.destroy,
+            left.is_changed || left.effects.outlast_events(),
+        );
         self.write_turn(id, left, None);
-        self.calls.keyed.updated(turn.request);
+        if is_lasting {
+            let meta = self.call_meta(id, self.version_of(id), false);
+            self.calls
+                .updated(&mut self.commit, turn, meta, self.clock.steady());
+        }
         self.commit.end_with(id, release);
         self.begin_spawns(id, turn, true);
         if destroy {

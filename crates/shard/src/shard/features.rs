@@ -107,7 +107,7 @@ impl Shard {
             commit: &mut self.commit,
             context: &self.context,
         };
-        copies.discard(step, &mut self.moves, done);
+        copies.discard(step, (&mut self.moves, &mut self.calls.named), done);
     }
 
     /// Whether the ownership must end now, and begin again.

@@ -207,6 +207,9 @@ impl Shard {
     fn end_replaced(&mut self, id: ActorId, mark: &Mark) -> io::Result<()> {
         self.diagnostics.wake_failures.forget(id);
         self.diagnostics.misreads.forget(id, Misread::State);
+        if mark.plan.present != Present::Edit {
+            self.calls.named.forget_actor(id);
+        }
         if id != mark.actor.id {
             let version = self.reply_about(id)?.meta.version;
             self.delete_actor((id, mark.actor.name.hash()), (version, true), None, Vec::new());

@@ -55,7 +55,7 @@ impl Shard {
             seq => derived_request(&[b"create", &by.session.0.to_be_bytes(), &seq.to_be_bytes()]),
         };
         self.insert_activation(id, meta, actor_type, None, Version(0));
-        self.start_actor(id, request, None, input, call.source());
+        self.start_actor(id, (request, call.request), None, input, call.source());
     }
 
     /// Loads a stored actor into memory, and starts it.
@@ -76,7 +76,7 @@ impl Shard {
         };
         if actor_type.has_hook(Hook::OnWake) || actor_type.has_vars() || must_migrate {
             let state = activation.state.take();
-            self.start_actor(id, RequestId::default(), state, None, source);
+            self.start_actor(id, Default::default(), state, None, source);
         } else {
             self.diagnostics.wake_failures.forget(id);
             self.start_background(id);
@@ -179,7 +179,7 @@ impl Shard {
     fn start_actor(
         &mut self,
         id: ActorId,
-        request: RequestId,
+        (request, created_by): (RequestId, RequestId),
         state: Option<StateArc>,
         input: Option<Bytes>,
         source: Option<Source>,
@@ -217,6 +217,9 @@ impl Shard {
         };
         let Some(turn) = self.turn(id, init) else { return };
         turn.spans.set_source(source);
+        if created {
+            turn.set_rerun_by(created_by);
+        }
         let future = Box::pin(start_up(actor_type, turn.clone(), state, hooks));
         self.launch(id, future, Running::Start { created }, turn, deadline);
     }
@@ -235,6 +238,9 @@ impl Shard {
             self.diagnostics.wake_failures.not_woken(id, &error, now);
         }
         for work in activation.busy.into_iter().flat_map(|b| b.queue) {
+            if let Some(call) = work.call().filter(|call| call.created) {
+                self.calls.turn_ended(call, turn);
+            }
             match work {
                 Work::Fire { id: schedule, due } => self.put_off(id, schedule, due),
                 other => self.refuse_work(id, other, &*activation.actor_type, error.clone()),
@@ -311,6 +317,10 @@ impl Shard {
             payload: Bytes::new(),
         };
         let Some(turn) = self.turn(id, init) else { return };
+        if let Some(call) = &call {
+            // The same call may have created the actor, and then its retry draws another id.
+            turn.set_rerun_by(call.request);
+        }
         let future = Box::pin(start_up(
             actor_type,
             turn.clone(),

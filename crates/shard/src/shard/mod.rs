@@ -139,7 +139,12 @@ impl Shard {
             ownership,
             term,
             epoch,
-            host: Arc::new(ShardHost::new(context.clone(), store.clone(), epoch)),
+            host: Arc::new(ShardHost::new(
+                context.clone(),
+                store.clone(),
+                epoch,
+                Some(ownership),
+            )),
             commit: Commit::new(context.proposer.clone(), store),
             calls: Calls::default(),
             actors: Actors::default(),
@@ -217,13 +222,26 @@ impl Shard {
     /// Answers at once, unless the error must be recorded. Only for errors that do not depend on uncommitted turns.
     pub(super) fn answer(&mut self, call: PendingCall, result: Result<CallReply, CallError>) {
         match &result {
+            _ if self.calls.must_store(call.request, &result).is_some() => self.answer_after(0, call, result),
             Err(error) if self.calls.fenced_by(&call, error).is_some() => self.answer_after(0, call, result),
             _ => self.let_go(Release::answer(call, result)),
         }
     }
 
     /// Answers once batch `seq` is committed and the lease is known to hold.
-    pub(super) fn answer_after(&mut self, seq: u64, call: PendingCall, result: Result<CallReply, CallError>) {
+    pub(super) fn answer_after(
+        &mut self,
+        seq: u64,
+        call: PendingCall,
+        mut result: Result<CallReply, CallError>,
+    ) {
+        let stored_for = self.calls.must_store(call.request, &result);
+        if let Some(id) = stored_for {
+            let meta = self.call_meta(id, self.version_of(id), call.created);
+            result = self
+                .calls
+                .store(&mut self.commit, &call, (meta, result), self.clock.steady());
+        }
         let is_recorded = match (call.send.as_deref(), &result) {
             (Some(send), Ok(reply)) => {
                 self.calls
@@ -243,7 +261,7 @@ impl Shard {
                     .record_rejection(&mut self.commit, (request, false), &error, self.clock.steady());
                 true
             }
-            _ => false,
+            _ => stored_for.is_some(),
         };
         match is_recorded {
             true => self
@@ -299,6 +317,7 @@ impl Shard {
                 activation.settle(batch.seq);
             }
         }
+        self.calls.unfinished.committed(batch.seq);
         let released = batch.releases.len();
         fp!("owner.before_answers");
         for release in batch.releases {
@@ -319,6 +338,8 @@ impl Shard {
     pub fn abandon(mut self, owner: Option<NodeId>, map_version: u64) {
         self.cancelled.cancel();
         self.incoming.abandon();
+        // The next owner runs these requests again, and needs the answers to their calls.
+        self.calls.unfinished = Default::default();
         let (shard, epoch) = (self.context.id, self.epoch);
         let moved = || CallError::Moved {
             shard,

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use clinch_actor::{Error, MessageId, Settle};
-use clinch_types::keyed::Progress;
 use clinch_types::{ActorId, CallError, CallReply, Version, Wait, code, group, planted};
 use tokio::time::Instant;
 
@@ -78,8 +77,7 @@ impl Shard {
         if waits {
             let meta = self.call_meta(id, self.version_of(id), call.created);
             self.calls
-                .keyed
-                .record(&mut self.commit, request, meta, Progress::Begun(0));
+                .message_queued(&mut self.commit, request, meta, self.clock.steady());
             self.queue_waiters.add(request, sender(call));
             return self.commit.end(id);
         }
@@ -155,7 +153,8 @@ impl Shard {
                 Ok(reply)
             }
             Err(error) => {
-                self.calls.record_rejection(&mut self.commit, waiter, &error, now);
+                self.calls
+                    .message_failed(&mut self.commit, waiter, (meta, &error), now);
                 Err(CallError::Failed(error))
             }
         };

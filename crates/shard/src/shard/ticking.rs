@@ -53,6 +53,8 @@ impl Shard {
         if !self.quiet.is_on() {
             // A send that waits may have taken effect before the cut.
             self.calls.expire(&mut self.commit, self.clock.steady());
+            let now = self.clock.steady().min(self.context.clock.wall());
+            self.calls.named.expire(self.quiet.resumed().unwrap_or(now), now);
         }
         if let Err(error) = self
             .calls

@@ -285,6 +285,9 @@ impl Shard {
             }
             ActionKind::Interleaved => {
                 activation.busy().interleaved += 1;
+                let may_repeat =
+                    actor_type.actions()[index].is_repeatable || turn.host.call_sessions().is_none();
+                self.calls.interleaved_began(&call, id, may_repeat);
                 let future = actor_type.interleaved(index, turn.clone(), args);
                 self.launch_interleaved(id, future, call, turn, deadline);
             }
@@ -510,8 +513,14 @@ impl Shard {
         if running.call().is_none() && !matches!(running, Running::Update { .. }) {
             self.note_unasked(&turn, &outcome);
         }
+        if let Some(call) = running.call() {
+            self.calls.turn_ended(call, &turn);
+        }
         let wrote = self.commit.turns();
         self.conclude_exclusive(id, running, &turn, outcome, limit);
+        if let Some(session) = turn.end_calls() {
+            self.calls.unfinished.end_with(self.commit.filling(), session);
+        }
         if self.commit.turns() > wrote {
             self.diagnostics.turns.wrote(noted, self.commit.filling());
         }
@@ -591,6 +600,7 @@ impl Shard {
         outcome: Outcome<Result<Vec<u8>, Error>>,
         limit: std::time::Duration,
     ) {
+        self.calls.turn_ended(&call, &turn);
         let is_interleaved = turn.kind == ActionKind::Interleaved;
         let outcome = match outcome {
             Outcome::Done(Err(error)) if is_interleaved => {
@@ -626,7 +636,7 @@ impl Shard {
             }
             Err(error) => {
                 self.diagnostics.turns.refused(noted, &error);
-                self.answer_failed(id, seq, call, error);
+                self.answer_after(seq, call, Err(error));
             }
         }
     }

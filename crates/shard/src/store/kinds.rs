@@ -82,7 +82,7 @@ record_kinds! {
     Events = b'E',
     /// id: a mark that some records of this destroyed actor are not deleted yet.
     PurgeMark = b'X',
-    /// Session, number: the recorded answer to a request. Number 0 has the floor of the session.
+    /// Session, number: the recorded answer to a request. Number 0 has the floor of the session, and the highest number a named call.
     Answer = b'D',
     /// Slot, hash as for [`Self::Directory`], hash of an idempotency key: how far that call is. Or slot, id: the key of a destroyed actor.
     KeyedAnswer = b'k',

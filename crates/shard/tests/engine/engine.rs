@@ -249,6 +249,7 @@ impl Engine {
         let context = Context {
             id: SHARD,
             cluster: ClusterId::default(),
+            own_cluster: ClusterId::default(),
             node: NodeId(1),
             region: inner.region,
             proposer: Arc::new(ProposerConfig::default()),
@@ -284,6 +285,7 @@ impl Engine {
             room: Arc::new(self.clone()),
             memory: Arc::new(self.clone()),
             turns: AtomicU64::new(1),
+            take_overs: AtomicU64::new(0),
         };
         let context = Arc::new(context);
         let shard = Shard::take_over(context.clone(), epoch).expect("a readable store");
@@ -571,15 +573,21 @@ impl Engine {
         if let (CallOp::Receive { .. }, Some(peer)) = (&call.op, peer) {
             return Ok(peer.request(&peer.request_of(call)).await?);
         }
+        self.repeat(call).await.0
+    }
+
+    async fn repeat(&self, call: OutgoingCall) -> clinch::Replied {
         let until = Instant::now() + call.timeout.unwrap_or(CALL_TIMEOUT);
         let request = self.request_of(call);
         loop {
-            let answer = tokio::time::timeout_at(until, self.request(&request)).await;
-            match answer.unwrap_or_else(|_| Err(overdue())) {
+            let response = tokio::time::timeout_at(until, self.respond(&request)).await;
+            let response = response.unwrap_or_else(|_| CallResponse::failed(overdue()));
+            let is_stored = response.is_stored();
+            match response.into_result() {
                 Err(error) if error.reaction() != Reaction::Final && Instant::now() + PAUSE < until => {
                     tokio::time::sleep(PAUSE).await;
                 }
-                answer => return Ok(answer?),
+                answer => return (answer.map_err(Error::from), is_stored),
             }
         }
     }
@@ -624,6 +632,11 @@ impl Caller for Engine {
     fn call(&self, call: OutgoingCall) -> BoxFuture<'static, Result<CallReply, Error>> {
         let engine = self.clone();
         Box::pin(async move { engine.carry(call).await })
+    }
+
+    fn call_of_turn(&self, call: OutgoingCall) -> BoxFuture<'static, clinch::Replied> {
+        let engine = self.clone();
+        Box::pin(async move { engine.repeat(call).await })
     }
 
     fn exchange(

@@ -26,6 +26,7 @@ mod record_kinds;
 mod relays;
 mod repairs;
 mod repeated_schedules;
+mod reruns;
 mod rollback;
 mod rules;
 mod schedules;

@@ -10,8 +10,8 @@ use bincode::{Decode, Encode};
 use super::batch;
 use crate::codec::{self, CodecError};
 use crate::{
-    ActorId, CallOp, CallRequest, ClientContext, ConnId, Consistency, Dedup, RegionHint, RequestId, Target,
-    limits,
+    ActorId, CallNames, CallOp, CallRequest, ClientContext, ConnId, Consistency, Dedup, RegionHint,
+    RequestId, Target, Trailing, limits,
 };
 
 /// The number of [`CallOp::Action`].
@@ -21,7 +21,7 @@ const TRUSTED: &str = ":trusted";
 /// No CBOR begins with this byte.
 const CAUSE: u8 = 0xff;
 
-/// The fields of the first release, in their order.
+/// The fields of the first release, in their order, and the one that only the newest layout allows.
 #[derive(Decode)]
 struct Released {
     id: RequestId,
@@ -35,6 +35,7 @@ struct Released {
     params: Option<Vec<u8>>,
     trace: [u8; 25],
     client: Option<Box<ClientContext>>,
+    names: Trailing<Box<CallNames>>,
 }
 
 /// Leaves out the region hint: see [`with_hint`].
@@ -54,7 +55,7 @@ impl Encode for CallRequest {
             (None, None) => cause_as_params(self.cause.as_deref()).encode(encoder)?,
             (params, _) => params.encode(encoder)?,
         }
-        (self.trace, &self.client).encode(encoder)
+        (self.trace, &self.client, Trailing(self.names.as_deref())).encode(encoder)
     }
 }
 
@@ -95,6 +96,7 @@ impl<C> Decode<C> for CallRequest {
             params: released.params,
             trace: released.trace,
             region_hint: None,
+            names: released.names.0,
         })
     }
 }

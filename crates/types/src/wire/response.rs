@@ -1,7 +1,9 @@
 //! The released form of a [`CallResponse`]: a `Result` with a [`CallError`]. Programs match that enum, so it cannot gain a variant.
 
 use crate::keyed::{Idempotency, KeyedOp};
-use crate::{ActorError, CallError, CallOp, CallReply, CallResponse, Grant, Outcome, codec, group};
+use crate::{
+    ActorError, CallError, CallOp, CallReply, CallRequest, CallResponse, Grant, Outcome, codec, group,
+};
 
 /// The code of the error that stands for a redirect.
 const ELSEWHERE: &str = "elsewhere";
@@ -24,10 +26,15 @@ pub fn pack_response(mut response: CallResponse) -> Result<CallReply, CallError>
     response.into_result()
 }
 
-/// The reverse of [`pack_response`], for the response to `op`. The output of a call without a key may end with any bytes.
-pub fn unpack_response(packed: Result<CallReply, CallError>, op: &CallOp) -> CallResponse {
+/// The reverse of [`pack_response`], for the response to `request`. The output of a call without a key or names may end with any bytes.
+pub fn unpack_response(packed: Result<CallReply, CallError>, request: &CallRequest) -> CallResponse {
     let mut response = CallResponse::from(packed);
-    if matches!(op, CallOp::Keyed(keyed) if keyed.key.is_http && !matches!(keyed.op, KeyedOp::Step(_))) {
+    let has_suffix = match &request.op {
+        CallOp::Keyed(keyed) => keyed.key.is_http && !matches!(keyed.op, KeyedOp::Step(_)),
+        CallOp::Http(_) => false,
+        _ => request.names.is_some(),
+    };
+    if has_suffix {
         response.idempotency = take_suffix(&mut response.outcome);
     }
     response

@@ -17,6 +17,7 @@ pub(crate) mod restores;
 pub(crate) mod roles;
 mod rust_connections;
 pub(crate) mod stale_readers;
+pub(crate) mod stalls;
 pub(crate) mod websockets;
 
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Marks the calls of actions without `self`, of background work and of workflows. Their actors cannot sleep before the answer, so these
 //! calls must not wait for the memory that their callers hold.
 
-use clinch_actor::{Body, Caller, Error, OutgoingCall};
+use clinch_actor::{Body, Caller, Error, OutgoingCall, Replied};
 use clinch_client::{Answered, BoxFuture, Cluster};
 use clinch_types::{CallReply, ConnId, RegionId};
 
@@ -10,13 +10,17 @@ pub(crate) struct ActorCaller(pub(crate) Cluster);
 
 /// Nobody waits for a send, which has a request id of its own.
 fn marked(mut call: OutgoingCall) -> OutgoingCall {
-    call.has_unblocked_caller = call.chain.is_empty() && call.request.is_none();
+    call.has_unblocked_caller = call.chain.is_empty() && (call.request.is_none() || call.names.is_some());
     call
 }
 
 impl Caller for ActorCaller {
     fn call(&self, call: OutgoingCall) -> BoxFuture<'static, Result<CallReply, Error>> {
         Caller::call(&self.0, marked(call))
+    }
+
+    fn call_of_turn(&self, call: OutgoingCall) -> BoxFuture<'static, Replied> {
+        self.0.call_of_turn(marked(call))
     }
 
     fn exchange(

@@ -219,7 +219,7 @@ impl LocalReplicas {
         let (router, transport) = (self.router.clone(), self.parts.transport.clone());
         let regions = self.router.clone();
 
-        let (node, restore, states) = (self.config.node, self.control.watch(), self.control.watch());
+        let (node, restore) = (self.config.node, self.control.watch());
         let shard = Context {
             id,
             cluster: if planted!("restore-old-grants") {
@@ -227,6 +227,7 @@ impl LocalReplicas {
             } else {
                 state.origin()
             },
+            own_cluster: state.cluster,
             node,
             region: self.config.region,
             proposer: self.config.proposer.clone(),
@@ -245,17 +246,13 @@ impl LocalReplicas {
             troubles: self.dispatcher.calls.troubles.clone(),
             regions: Box::new(move || regions.maps().1),
             removed_namespaces: removed_namespaces(&self.control),
-            has_newest_layout: Box::new(move || {
-                states
-                    .borrow()
-                    .as_ref()
-                    .is_some_and(|state| state.layouts.is_newest())
-            }),
+            has_newest_layout: has_newest_layout(&self.control),
             resumed: Box::new(move || restore.borrow().as_deref().and_then(ClusterState::resumed)),
             replicas: Box::new(move || replicas_of(id, node, &router, &transport)),
             room: ShardRoom::new(id, &self.dispatcher.health, self.control.watch()),
             memory: self.memory.clone(),
             turns: AtomicU64::new(1),
+            take_overs: AtomicU64::new(0),
         };
         let busy = shard.thread.times.busy();
         let shard = Arc::new(shard);
@@ -438,6 +435,17 @@ fn crash_notes_of(group: Group) -> CrashNotes {
     CrashNotes::new(move |batch, timeout| {
         let group = group.clone();
         Box::pin(async move { group.write_through_any_leader(batch, timeout).await })
+    })
+}
+
+/// See [`Context::has_newest_layout`].
+fn has_newest_layout(control: &Control) -> Box<dyn Fn() -> bool + Send + Sync> {
+    let states = control.watch();
+    Box::new(move || {
+        states
+            .borrow()
+            .as_ref()
+            .is_some_and(|state| state.layouts.is_newest())
     })
 }
 

@@ -13,7 +13,7 @@ use clinch_types::{
 };
 
 use super::Call;
-use crate::calls::{Admission, Calls};
+use crate::calls::Calls;
 use crate::regions::copies::{CopiesState, Serving};
 use crate::regions::moves::Moves;
 use crate::runtime::actors::Actors;
@@ -197,7 +197,6 @@ impl Keys<'_> {
                     actor,
                     fingerprint,
                     admitted,
-                    has_updated: false,
                     is_of_step: !key.is_http && key.text.starts_with(call_key::OF_STEP),
                 };
                 self.calls.keyed.0.insert(request, running);
@@ -367,21 +366,8 @@ impl Keys<'_> {
         Ok(record.transpose())
     }
 
-    /// Gives the call a request id. Returns it unless it repeats the request with that id.
-    fn run_as(&mut self, (request, acked_below): (RequestId, u64), call: PendingCall) -> Option<PendingCall> {
-        match self.calls.admit(request, acked_below, call.reply) {
-            Admission::Run(reply) => {
-                return Some(PendingCall {
-                    request,
-                    reply,
-                    ..call
-                });
-            }
-            Admission::Joined => {}
-            Admission::Known { seq, answer } => self.commit.after(seq, answer),
-            Admission::Settled(answer) => self.commit.after(self.commit.horizon(), answer),
-        }
-        None
+    fn run_as(&mut self, request: (RequestId, u64), call: PendingCall) -> Option<PendingCall> {
+        self.calls.run_as(self.commit, request, call)
     }
 
     /// Answers when all that the call may have seen is committed. Nothing is left to run.

@@ -10,7 +10,7 @@ use std::io;
 
 use clinch_actor::ActorMeta;
 use clinch_types::keyed::{Answer, Progress};
-use clinch_types::{CallError, CallMeta, RequestId, Slot, WallMs, codec, planted};
+use clinch_types::{CallMeta, RequestId, Slot, WallMs, codec, planted};
 
 pub(crate) use self::admission::{Arrived, Keys};
 pub(crate) use self::expiry::Expiry;
@@ -29,8 +29,6 @@ struct Call {
     actor: KeyHash,
     fingerprint: u128,
     admitted: WallMs,
-    /// Whether it is an action without `self` that has written an update.
-    has_updated: bool,
     is_of_step: bool,
 }
 
@@ -61,40 +59,9 @@ impl Running {
         record.put(commit, keyed::of_call(meta.actor.slot(), call.actor, request));
     }
 
-    /// An action without `self` has written an update.
-    pub(crate) fn updated(&mut self, request: RequestId) {
-        if let Some(call) = self.0.get_mut(&request) {
-            call.has_updated = true;
-        }
-    }
-
     /// Whether the step of a workflow has derived the key.
     pub(crate) fn is_of_step(&self, request: RequestId) -> bool {
         self.0.get(&request).is_some_and(|call| call.is_of_step)
-    }
-
-    pub(crate) fn has_updated(&self, request: RequestId) -> bool {
-        self.0.get(&request).is_some_and(|call| call.has_updated)
-    }
-
-    /// Records the error of an action without `self`, if a second run would repeat updates. Returns the batch that has it.
-    pub(crate) fn failed(
-        &self,
-        commit: &mut Commit,
-        request: RequestId,
-        meta: CallMeta,
-        error: &CallError,
-    ) -> Option<u64> {
-        if !self.has_updated(request) {
-            return None;
-        }
-        self.record(
-            commit,
-            request,
-            meta,
-            Progress::Ended(Err(error.clone().into_actor_error())),
-        );
-        Some(commit.horizon())
     }
 
     /// The answer of a request leaves.

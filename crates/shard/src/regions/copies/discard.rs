@@ -16,6 +16,7 @@ use super::PromotedActor;
 use super::outliving::{SENDS, is_send, namespace_in};
 use super::state::Copies;
 use crate::Release;
+use crate::calls::named::NamedCalls;
 use crate::images::versions::note_deleted;
 use crate::regions::homes::put_grant;
 use crate::regions::moves::Moves;
@@ -65,7 +66,7 @@ impl Copies<'_> {
     pub(crate) fn discard(
         &mut self,
         mut step: DiscardStep,
-        moves: &mut Moves,
+        (moves, named): (&mut Moves, &mut NamedCalls),
         done: oneshot::Sender<Result<Box<dyn std::any::Any + Send>, Error>>,
     ) {
         self.follow_removed();
@@ -85,6 +86,9 @@ impl Copies<'_> {
             self.state
                 .removed
                 .mark(self.commit, self.context, &step.namespace);
+        }
+        if step.part == Discard::Answers {
+            named.forget_namespace(&step.namespace);
         }
         match self.discard_some(&mut step, moves) {
             Ok(()) => {
