@@ -31,7 +31,7 @@ const fn bug(name: &'static str, what: &'static str) -> Bug {
 }
 
 /// All planted bugs.
-pub const BUGS: [Bug; 87] = [
+pub const BUGS: [Bug; 91] = [
     bug(
         "stale-read",
         "reads are answered without a lease or a round of the quorum",
@@ -467,6 +467,22 @@ pub const BUGS: [Bug; 87] = [
         ..bug(
             "second-restore-keeps-sends",
             "a restore that follows an interrupted one keeps the sends of destroyed actors",
+        )
+    },
+    bug("calls-without-names", "a rerun makes the calls of its turn again"),
+    bug(
+        "calls-acknowledged-early",
+        "a turn acknowledges its calls before its own answer is committed",
+    ),
+    Bug {
+        faults: &[Fault::Pause, Fault::Isolate],
+        ..bug("calls-without-fence", "the calls of a former owner are taken")
+    },
+    Bug {
+        faults: &[Fault::Kill, Fault::HandOver],
+        ..bug(
+            "fields-dropped",
+            "a write keeps only the fields that its build knows",
         )
     },
     Bug {

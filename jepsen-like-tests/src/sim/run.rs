@@ -112,7 +112,7 @@ fn run_here(options: &Options) -> anyhow::Result<Summary> {
         options,
         shards,
         &plan,
-        registry_of(&plan, &shop, &provider),
+        registry_of(&plan, &shop, &provider).actor::<Stall>(),
     )?;
     if options.trace.is_some() {
         sim.world().keep_events();
@@ -173,6 +173,10 @@ fn keys(rng: &mut StdRng) -> Vec<String> {
 
 /// The actor types of a run.
 pub(super) fn registry(shop: &Shop, has_backups: bool) -> Registry {
+    of_both_builds(shop, has_backups).actor::<Stall>()
+}
+
+fn of_both_builds(shop: &Shop, has_backups: bool) -> Registry {
     let registry = actors::registry()
         .actor::<Subject>()
         .actor::<Account>()
@@ -182,7 +186,6 @@ pub(super) fn registry(shop: &Shop, has_backups: bool) -> Registry {
         .actor::<Buyer>()
         .actor::<Order>()
         .actor::<Sender>()
-        .actor::<Stall>()
         .data(shop.clone());
     // The nodes tell each other their types, so a further one would change what all other seeds do.
     if has_backups {
@@ -192,9 +195,9 @@ pub(super) fn registry(shop: &Shop, has_backups: bool) -> Registry {
     }
 }
 
-/// The actor types that a plan needs.
+/// The actor types that a plan needs, except for the one that has two builds.
 fn registry_of(plan: &Plan, shop: &Shop, provider: &Provider) -> Registry {
-    let registry = registry(shop, plan.has_any(&[Fault::Backup, Fault::Restore]));
+    let registry = of_both_builds(shop, plan.has_any(&[Fault::Backup, Fault::Restore]));
     match plan.has_shop() {
         true => shop::register(registry, provider),
         false => registry,
@@ -363,7 +366,8 @@ fn live(
     let mut sends = FailedSends::new(&plan, grows);
     let begin = || RestoredShop::begin(sim, crew, callers.has_two_homes);
     let shop = plan.has_shop().then(begin).transpose()?;
-    let types = registry_of(&plan, &Shop::default(), &Provider::default());
+    let types = registry_of(&plan, &Shop::default(), &Provider::default()).actor::<Stall>();
+    let mut stalls = Stalls::new(registry_of(&plan, &crew.shop, &crew.provider));
     let begin = || Backups::begin(sim, crew, callers.has_two_homes);
     let backups = plan.faults.contains(&Fault::Backup).then(begin).transpose()?;
     let mut restores = plan.faults.contains(&Fault::Restore).then(Restores::default);
@@ -379,7 +383,7 @@ fn live(
     let mut look_at = sim.now();
     let mut listeners = Listeners::default();
     let (mut groups, mut crowd) = (Groups::default(), Crowd::default());
-    let (mut orders, mut stalls) = (Orders::new(crew.shop.clone()), Stalls::default());
+    let mut orders = Orders::new(crew.shop.clone());
     while sim.now() < until {
         nemesis.tick(sim);
         step(sim);

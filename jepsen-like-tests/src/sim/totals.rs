@@ -21,6 +21,7 @@ const CONDITIONS: [&str; 19] = [
     "log.repaired",
     "log.truncate",
     "machine.backlog_full",
+    "naive-sale",
     "namespace-restore-continued",
     "namespace-restore-under-faults",
     "namespace-restore-undid-sales",
@@ -29,7 +30,6 @@ const CONDITIONS: [&str; 19] = [
     "two-damaged",
     "verification.deferred",
     "workflow-continued",
-    "naive-sale",
 ];
 /// Each needs one hit for so many seeds: 100 in 300.
 const SEEDS_PER_HIT: u64 = 3;

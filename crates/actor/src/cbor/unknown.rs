@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ciborium::Value;
-use clinch_types::{code, group};
+use clinch_types::{code, group, planted};
 use serde::Serialize;
 use serde::de::value::Error as Stop;
 use serde::de::{DeserializeOwned, Deserializer, Error as _, Visitor};
@@ -59,7 +59,7 @@ pub(crate) fn read<T: Serialize + DeserializeOwned>(
     may_drop: bool,
 ) -> Result<(T, Option<UnknownFields>), CborError> {
     let (value, skipped) = skipped::read::<T>(bytes)?;
-    if skipped.is_empty() {
+    if skipped.is_empty() || planted!("fields-dropped") {
         return Ok((value, None));
     }
     let seen = encode_around(&value).map_err(|error| CborError::Shape(error.to_string()))?;

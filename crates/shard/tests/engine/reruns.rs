@@ -492,3 +492,27 @@ async fn answer_follows_its_actor_through_a_move_and_a_split() {
     assert!(error.unwrap_err().to_string().contains("partly_done"));
     assert_eq!(last.get_by_id::<Ledger>(id).all().await.unwrap(), [1]);
 }
+
+#[cfg(all(feature = "planted", debug_assertions))]
+#[test]
+fn planted_bugs_of_reruns_are_found() {
+    let tests: [(&str, fn()); 4] = [
+        (
+            "calls-without-names",
+            action_that_only_passes_a_write_on_is_replayed_by_its_key,
+        ),
+        (
+            "calls-without-fence",
+            g5_late_call_is_refused_after_its_answer_is_dropped,
+        ),
+        ("refusals-not-stored", refusal_is_replayed_only_after_a_write),
+        ("updates-repeat", action_without_self_does_not_repeat_an_update),
+    ];
+    for (bug, test) in tests {
+        let run = move || {
+            clinch_types::probe::plant(Some(bug));
+            test();
+        };
+        assert!(std::thread::spawn(run).join().is_err(), "{bug}");
+    }
+}
