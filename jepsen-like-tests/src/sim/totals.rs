@@ -9,7 +9,7 @@ use super::{Fault, Summary};
 type Figure = fn(&Summary) -> f64;
 
 /// Rare conditions that many seeds must reach: places in the code, and counters of the nemesis.
-const CONDITIONS: [&str; 19] = [
+const CONDITIONS: [&str; 20] = [
     "append.disk_full",
     "append.log_full",
     "charge-repeated",
