@@ -1,5 +1,7 @@
 //! Older data are raised before anything is served, and the newest layout follows by itself.
 
+use clinch::SystemClock;
+use clinch_types::Clock as _;
 use serde_json::{Value, json};
 
 use crate::cli_released::{call, key_counts_once, unpack};
@@ -8,6 +10,7 @@ use crate::cli_support::{failure_of, run, stdout_of, text, wait_until};
 
 /// The fixture has other addresses than this test.
 const MOVED: &str = "cluster.trust-new-address = true";
+const DAY_MS: u64 = 24 * 3600 * 1000;
 
 fn cluster(nodes: &Nodes) -> Value {
     serde_json::from_str(&nodes.get(1, "/cluster").1).unwrap_or_default()
@@ -42,6 +45,11 @@ fn older_data_wait_for_a_dead_node_until_it_is_removed_and_then_rise_by_themselv
         (&json!(5), "9".to_owned())
     );
 
+    // A kill after the directories are raised, and before the cluster is.
+    drop(running);
+    let killed = SystemClock.wall().0;
+    let running = [1, 2].map(|node| nodes.start(node, MOVED));
+    nodes.wait_for(1, "/ready", 503, "node 3 is down or runs an earlier release");
     wait_until("the node is removed", || {
         run(&args("nodes remove 3 --dead --yes"))
             .status
@@ -69,13 +77,14 @@ fn older_data_wait_for_a_dead_node_until_it_is_removed_and_then_rise_by_themselv
     assert!(failure_of(&args("set layout 11"), 1).contains("choose 10"));
 
     // The time counts from the first start, not from the last one.
-    let due = cluster(&nodes)["nextLayout"]["at"].clone();
-    drop(running);
-    let running = [1, 2].map(|node| nodes.start(node, MOVED));
-    nodes.wait_for(1, "/ready?shards=all", 200, "");
-    assert!(due.is_u64() && cluster(&nodes)["nextLayout"]["at"] == due);
+    let due = cluster(&nodes)["nextLayout"]["at"].as_u64().unwrap();
+    assert!((killed..=killed + DAY_MS).contains(&due), "{killed} {due}");
 
+    // A kill after one directory has the mark of the next layout.
     drop(running);
+    let file = nodes.dir.path().join("data-2/layout");
+    let marked = std::fs::read_to_string(&file).unwrap().replacen('9', "10", 1);
+    std::fs::write(file, marked).unwrap();
     let _running = [1, 2].map(|node| nodes.start(node, "cluster.raise-layout-after-s = 1"));
     wait_until("the layout rises", || {
         (cluster(&nodes)["layout"] == 10).then_some(())

@@ -108,6 +108,7 @@ fn a_data_directory_and_a_backup_with_layout_10_open_whole() {
     stdout_of(&["restore", backup.to_str().unwrap(), "--gateway", &gateway]);
     stdout_of(&["resume", "--gateway", &gateway]);
     has_the_actors_of_layout_6(&gateway);
+    key_counts_once(&gateway, None);
 }
 
 pub(crate) fn has_the_actors_of_layout_6(gateway: &str) {
@@ -283,7 +284,7 @@ fn start(packed: &str, engine: Option<Engine>) -> (TempDir, Running, String) {
     std::fs::create_dir(&folder).unwrap();
     unpack(packed, &folder);
     if engine.is_some() {
-        // `dev` has no settings, and keeps the engine that it finds.
+        // `dev` has no settings, and keeps the engine that it finds. It also finds the directory raised, as after a kill at that step.
         let disk = FileDisk::open(folder.join("data")).unwrap();
         let store = FileStore::open_with(&disk, engine, 1 << 20).unwrap();
         assert_eq!((store.engine(), store.set_aside()), (engine, None));

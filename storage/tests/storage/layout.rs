@@ -21,7 +21,7 @@ async fn after(dir: &Path, work: impl FnOnce(&Storage)) -> (String, bool) {
 }
 
 #[tokio::test]
-async fn older_directory_gets_layout_9_with_its_flags_also_if_its_copy_is_behind() {
+async fn older_directory_gets_layout_9_with_its_flags_also_after_a_kill_at_each_step() {
     for (old, new, has_regions) in [
         ("", "9", false),
         ("2 large-values redb", "9 large-values redb", false),
@@ -34,6 +34,10 @@ async fn older_directory_gets_layout_9_with_its_flags_also_if_its_copy_is_behind
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("layout"), old).unwrap();
         for _again in 0..2 {
+            // As after a kill before a rename.
+            for draft in ["layout.tmp", "layout.copy.tmp"] {
+                std::fs::write(dir.path().join(draft), "9 regions large-values redb runn").unwrap();
+            }
             assert_eq!(after(dir.path(), |_| {}).await, (new.to_owned(), has_regions));
             std::fs::write(dir.path().join("layout.copy"), old).unwrap();
         }

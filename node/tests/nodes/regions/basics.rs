@@ -123,6 +123,16 @@ impl World {
         self.cluster.ready().await;
     }
 
+    /// Sends one idempotency key to both regions. It needs the example actors.
+    pub(crate) async fn key_counts_once(&self) {
+        let path = "/gateway/counter/action/increment?rvt-namespace=default&rvt-method=getOrCreate&rvt-runner=default&rvt-key=keyed";
+        for index in 0..2 {
+            let request = HttpRequest::post(path, r#"{"args":[1]}"#).header("idempotency-key", "once");
+            let answer = fetch(self.cluster.node(index).gateways()[0], request).await;
+            assert_eq!(answer, (200, r#"{"output":1}"#.to_owned()));
+        }
+    }
+
     pub(crate) fn set_cut(&self, is_cut: bool) {
         for (index, sockets) in self.sockets.iter().enumerate() {
             let others = self.cluster.configs.iter().enumerate();
@@ -422,6 +432,7 @@ async fn two_regions_open_whole(engine: StorageEngine) {
             }
         }
     }
+    world.key_counts_once().await;
 }
 
 /// Unpacks a folder that an earlier release has written.

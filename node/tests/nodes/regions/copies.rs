@@ -278,4 +278,5 @@ async fn a_copy_opens_whole(engine: StorageEngine) {
             .await;
         assert_eq!(count.unwrap(), number + 2);
     }
+    world.key_counts_once().await;
 }

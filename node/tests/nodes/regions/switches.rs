@@ -123,4 +123,5 @@ async fn switch_that_a_release_has_stored_goes_on() {
             number + 1
         );
     }
+    world.key_counts_once().await;
 }
