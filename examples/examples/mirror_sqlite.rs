@@ -64,7 +64,7 @@ impl Exporter {
         let mut rows = c.queue::<Row>("mirror");
         while let Some(row) = rows.next().await? {
             let written = {
-                let account = c.key().to_string();
+                let account = c.key().escaped();
                 let sql = "INSERT INTO account (name, balance, version) VALUES (?1, ?2, ?3)
                            ON CONFLICT (name) DO UPDATE SET balance = ?2, version = ?3 WHERE version < ?3";
                 let version = row.id().0 as i64;
