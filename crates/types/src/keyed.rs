@@ -213,3 +213,17 @@ fn derive(actor: &str, text: &str) -> RequestId {
     let session = SessionId(hash_128(&[b"idempotency-key", actor.as_bytes(), text.as_bytes()]));
     RequestId { session, seq: 1 }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Stored answers have these ids, so they must not follow how a key prints.
+    #[test]
+    fn the_id_of_an_idempotency_key_has_the_escaped_key_of_its_actor() {
+        for (parts, escaped) in [(vec!["a/b"], r"a\/b"), (vec!["a", "b"], "a/b"), (vec![""], r"\0")] {
+            let id = request_id_by_key("default", "cart", &Key::new(parts).unwrap(), "order");
+            assert_eq!(id, derive(&format!("default\0cart\0{escaped}"), "order"));
+        }
+    }
+}
