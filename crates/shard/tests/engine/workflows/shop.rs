@@ -218,6 +218,19 @@ async fn a_race_undoes_its_loser_once_with_the_power_cut_at_each_commit() {
     }
 }
 
+/// The last release would go on past an unfinished race, and the next replay here would then park the run.
+#[tokio::test(start_paused = true)]
+async fn a_race_at_layout_9_is_decided_in_one_commit_and_undoes_nothing() {
+    let (engine, shop, bank) = start();
+    engine.set_newest_layout(false);
+    shop.outrun(false, true).launch().await.unwrap();
+    sleep(6 * SECOND).await;
+    engine.set_newest_layout(true);
+    engine.take_over_again();
+    assert_eq!(code_of(shop.outrun_run().result().await), "user.returned");
+    assert_eq!(bank.booked().await.unwrap(), [1, 10, 0, -100]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_cancellation_continues_to_undo_the_loser_of_a_race() {
     let (_engine, shop, bank) = start();
