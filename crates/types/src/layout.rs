@@ -14,6 +14,7 @@ pub const OFF_BEFORE_NEWEST: &[&str] = &[
     "keys of steps from all their inputs",
     "answers of steps beyond 24 hours",
     "refusal of used ids of runs",
+    "undoing of the losers of races",
     "listing of failed schedules",
     "expiry of failed sends",
 ];

@@ -74,16 +74,13 @@ pub(super) fn win(change: &mut Change, race: &str, mut record: Record, now: Wall
 }
 
 /// Deletes the losers of the races that a change decides, or leaves such a race unfinished. Call it just before the commit: until then,
-/// a loser may still declare a step of `on_failure`.
-pub(super) fn end_races(state: &State, change: &mut Change) {
+/// a loser may still declare a step of `on_failure`. The last release would take an unfinished race for a finished one.
+pub(super) fn end_races(state: &State, change: &mut Change, has_newest_layout: bool) {
     let races = change.puts.iter_mut().filter(|(_, it)| it.kind == Kind::Race);
     for (race, record) in races {
         let loser = branch_prefix(race, 1 - record.count);
-        match state
-            .undos
-            .iter()
-            .any(|undo| undo.scope.prefix.starts_with(&loser))
-        {
+        let has_undos = state.undos.iter().any(|it| it.scope.prefix.starts_with(&loser));
+        match has_undos && has_newest_layout {
             true => (record.progress, record.ended) = (Progress::Unfinished, None),
             false => change.clears.push(loser),
         }
@@ -191,6 +188,13 @@ impl Operation {
             self.run.undo(loser).await;
         }
         let undos = self.run.state().take_undos(loser);
+        if !is_unfinished
+            && !undos.is_empty()
+            && let Some(turn) = &self.run.state().turn
+        {
+            let (actor, workflow, race) = (turn.actor.id, &*self.run.workflow, shown(&self.path));
+            tracing::warn!(%actor, workflow, race, "the loser of a race is not undone before data layout 10");
+        }
         drop(undos);
         if is_unfinished {
             self.is_new = false;

@@ -323,7 +323,8 @@ impl Driver {
         mut change: Change,
         due: Option<WallMs>,
     ) -> Result<(), Halt> {
-        super::branches::end_races(&run.state(), &mut change);
+        let has_newest_layout = self.turn.host.has_newest_layout();
+        super::branches::end_races(&run.state(), &mut change, has_newest_layout);
         let (name, head) = (self.workflow.run.clone(), (head.run, head.generation));
         let Change {
             mut puts,
