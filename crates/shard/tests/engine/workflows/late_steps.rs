@@ -149,6 +149,18 @@ pub(super) async fn failed_step_that_is_continued_after_a_week_repeats_no_answer
 }
 
 #[tokio::test(start_paused = true)]
+async fn owner_that_has_not_yet_learnt_of_layout_10_uses_the_stored_answers() {
+    let (engine, shop, bank) = start();
+    shop.pay("debit".into(), "fails".into()).await.unwrap_err();
+    pass_a_week(&engine).await;
+    engine.set_newest_layout(false);
+    IS_READY.set(true);
+    assert!(shop.pay_run().resume().await.unwrap());
+    assert_eq!(shop.pay_run().result().await.unwrap(), 1);
+    assert_eq!(bank.debits().await.unwrap(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn step_reads_again_after_a_week() {
     for how in ["read", "lossy read"] {
         let (engine, shop, bank) = start();
