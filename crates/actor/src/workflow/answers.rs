@@ -112,6 +112,11 @@ struct Calls {
 }
 
 impl StepCalls {
+    /// A new owner may learn the layout later than the one that has stored answers.
+    fn has_newest_layout(&self) -> bool {
+        self.record.answers.0.is_some() || self.turn.host.has_newest_layout()
+    }
+
     /// Whether an actor may have forgotten a call from this time. After a restore, it counts from the end of the quiet.
     fn is_forgotten(&self, since: WallMs) -> bool {
         let host = &self.turn.host;
@@ -128,7 +133,7 @@ impl StepCalls {
             return send(call);
         };
         let (mut state, now) = (self.state.lock(), self.turn.host.now());
-        if !self.turn.host.has_newest_layout() {
+        if !self.has_newest_layout() {
             state.answers.leave_out(now);
             drop(state);
             return send(call);
@@ -233,7 +238,7 @@ impl StepCalls {
 
     /// Puts the answers into a record of the step, unless the last release may have to read it.
     fn add_to(&self, record: &mut Record) {
-        if self.turn.host.has_newest_layout() {
+        if self.has_newest_layout() {
             record.cause = self.record.cause;
             record.answers = Trailing(Some(Box::new(self.state.lock().answers.bounded())));
         }
