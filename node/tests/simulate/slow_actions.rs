@@ -73,8 +73,27 @@ impl Model {
     }
 }
 
+#[derive(Default, Serialize, Deserialize)]
+struct Chat {
+    left: u64,
+}
+
+#[clinch::actor(name = "chat")]
+impl Chat {
+    #[action]
+    async fn think(_c: Ctx<Self>, job: String, ms: u64) {
+        work(job, ms).await;
+    }
+
+    #[hook]
+    async fn on_disconnect(&mut self, c: &Ctx<Self>) {
+        work(format!("left {}", c.key()), 0).await;
+        self.left += 1;
+    }
+}
+
 fn registry() -> Registry {
-    Registry::new().actor::<Model>()
+    Registry::new().actor::<Model>().actor::<Chat>()
 }
 
 /// Repeats a call until the test is over.
@@ -252,24 +271,60 @@ fn stop_cuts_off_an_action_that_has_run_for_30_s() -> anyhow::Result<()> {
     })
 }
 
-#[test]
-fn switch_ends_beside_steady_slow_actions() -> anyhow::Result<()> {
-    let mut sim = registry().simulate(25).nodes(1).gateways(1).shards(2).start()?;
+/// A cluster with a copy of its namespace in a second region.
+fn with_copy(seed: u64) -> anyhow::Result<Simulation> {
+    let mut sim = registry().simulate(seed).nodes(1).gateways(1).shards(2).start()?;
     let add = json!({ "name": "us", "number": 1, "first": "eu" });
     until(&mut sim, "the region is added", |sim| {
         ask(sim, "POST", "/cluster/regions", &add).is_ok()
     })?;
-    let (copy, switch) = ("/namespaces/default/copy", "/cluster/switches/default");
     until(&mut sim, "the copy begins", |sim| {
-        ask(sim, "PUT", copy, &json!({ "region": "us" })).is_ok()
+        ask(sim, "PUT", "/namespaces/default/copy", &json!({ "region": "us" })).is_ok()
     })?;
-    load(&mut sim, 4000)?;
-    ask(&mut sim, "PUT", switch, &json!({ "to": "us" }))?;
-    until(&mut sim, "the switch ends", |sim| {
-        let status = ask(sim, "GET", switch, &Value::Null).unwrap_or_default();
+    Ok(sim)
+}
+
+/// Takes the namespace to the region of its copy.
+fn switch(sim: &mut Simulation) -> anyhow::Result<()> {
+    let path = "/cluster/switches/default";
+    ask(sim, "PUT", path, &json!({ "to": "us" }))?;
+    until(sim, "the switch ends", |sim| {
+        let status = ask(sim, "GET", path, &Value::Null).unwrap_or_default();
         status["stage"] == "done" && status["region"] == "us"
-    })?;
+    })
+}
+
+fn has_started(job: &str) -> bool {
+    SEEN.with_borrow(|seen| seen.starts.contains_key(job))
+}
+
+#[test]
+fn switch_ends_beside_steady_slow_actions() -> anyhow::Result<()> {
+    let mut sim = with_copy(25)?;
+    load(&mut sim, 4000)?;
+    switch(&mut sim)?;
     check(&mut sim, 3 * SECOND)
+}
+
+#[test]
+fn switch_runs_the_hook_of_a_connection_whose_call_is_held() -> anyhow::Result<()> {
+    let mut sim = with_copy(28)?;
+    sim.advance(5 * SECOND);
+    SEEN.take();
+    sim.run(|cluster| async move {
+        let socket = cluster.get::<Chat>("a").connect().await?;
+        tokio::spawn(socket.think("running".into(), 10_000).into_future());
+        tokio::spawn(async move {
+            sleep(7 * SECOND).await;
+            drop(socket.think("held".into(), 10_000).await);
+            socket.ended().await
+        });
+        anyhow::Ok(())
+    })??;
+    sim.advance(2 * SECOND);
+    switch(&mut sim)?;
+    ensure!(has_started("left a") && !has_started("held"));
+    Ok(())
 }
 
 #[test]
@@ -300,17 +355,16 @@ fn split_gives_way_to_a_call_that_cannot_wait_and_keeps_the_order_of_a_connectio
     load(&mut sim, 8000)?;
     split(&mut sim)?;
     sim.advance(SECOND);
-    let started = |job: &str| SEEN.with_borrow(|seen| seen.starts.contains_key(job));
     sim.run(|cluster| async move {
         let socket = cluster.get::<Model>("socket").connect().await?;
         let slow = socket.think("first".into(), 1000).into_future();
         let fast = async {
             sleep(SECOND / 10).await;
-            socket.fast().await.map(|()| started("first"))
+            socket.fast().await.map(|()| has_started("first"))
         };
         let hurried = async {
             sleep(SECOND).await;
-            let was_held = !started("first");
+            let was_held = !has_started("first");
             let call = cluster.get::<Model>("hurried").think("hurried".into(), 8000);
             call.timeout(9 * SECOND).await.map(|()| was_held)
         };
@@ -321,4 +375,25 @@ fn split_gives_way_to_a_call_that_cannot_wait_and_keeps_the_order_of_a_connectio
     })??;
     until(&mut sim, "the split ends", is_split)?;
     check(&mut sim, SECOND)
+}
+
+#[test]
+fn held_call_runs_before_the_end_of_its_connection() -> anyhow::Result<()> {
+    let mut sim = registry().simulate(29).nodes(1).shards(1).start()?;
+    load(&mut sim, 8000)?;
+    split(&mut sim)?;
+    sim.advance(SECOND);
+    sim.run(|cluster| async move {
+        let socket = cluster.get::<Model>("socket").connect().await?;
+        tokio::spawn(socket.think("last".into(), 1000).into_future());
+        sleep(SECOND / 2).await;
+        drop(socket);
+        sleep(SECOND / 2).await;
+        ensure!(!has_started("last"));
+        // It cannot wait, so the held calls run at this owner.
+        let hurried = cluster.get::<Model>("hurried").think("hurried".into(), 8000);
+        hurried.timeout(9 * SECOND).await?;
+        ensure!(has_started("last"));
+        Ok(())
+    })?
 }
