@@ -243,8 +243,15 @@ impl SlowCalls {
     pub(crate) fn is_behind(&self, id: ActorId, work: &Work) -> bool {
         match work {
             Work::Fire { .. } => self.firing.contains(&id),
-            work => work.conn().is_some_and(|conn| self.conns.contains(&conn)),
+            // The owner has closed the connection, so its calls can no longer run. After a switch, nobody would run its hook.
+            Work::Disconnect { call: None, .. } => false,
+            work => work.conn().is_some_and(|conn| self.holds(conn)),
         }
+    }
+
+    /// Whether work of this connection is held back.
+    pub(crate) fn holds(&self, conn: ConnId) -> bool {
+        self.conns.contains(&conn)
     }
 
     /// Whether slow work has the time to wait. If not, the change must give way. `max` limits the held work.

@@ -480,8 +480,9 @@ impl Shard {
             .connections()
             .type_of(id)
             .is_some_and(|kind| kind.conn_hooks().disconnect);
-        // A busy actor may have queued work of this connection. That runs before the end.
-        let is_busy = self.actors.get(&id).is_some_and(|activation| !activation.idle());
+        // Work of this connection may be queued at a busy actor, or held for a planned change. That runs before the end.
+        let is_busy =
+            self.actors.get(&id).is_some_and(|activation| !activation.idle()) || self.slow_calls.holds(conn);
         if !hook && !is_busy {
             self.connections().unlist_conn(conn);
             self.end_conn(id, call, conn);
