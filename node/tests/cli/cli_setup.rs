@@ -288,6 +288,26 @@ fn setup_keeps_the_changes_of_an_operator() {
 
 #[test]
 #[ignore = "needs `ip` and permission to create network namespaces"]
+fn setup_of_a_single_node_writes_no_time_while_it_can_be_downgraded() {
+    let site = Site::new();
+    let install = &setup(1, "shop/node-1").replace("setup", "setup --no-start");
+    site.ok("clinch init shop 10.0.0.1 && ln -s 10.0.0.1/etc/clinch etc");
+    site.ok(install);
+    // As the last release leaves a machine whose cluster has begun.
+    site.ok("sed -i -e /^bootstrap-until/d -e 's/^bootstrap = .*/bootstrap = false/' etc/setup.toml");
+    site.ok("sed -i 's/^bootstrap = .*/bootstrap = true/' etc/clinch.toml");
+    for (layout, line) in [
+        (clinch_types::LAYOUT_OLDEST, "bootstrap = true"),
+        (clinch_types::LAYOUT_NEWEST, "bootstrap = \"2"),
+    ] {
+        site.ok(&format!("printf {layout} >10.0.0.1/var/lib/clinch/layout"));
+        site.ok(install);
+        site.says("cat etc/clinch.toml", true, line);
+    }
+}
+
+#[test]
+#[ignore = "needs `ip` and permission to create network namespaces"]
 fn setup_survives_a_wrong_address_an_outdated_copy_and_a_lost_folder() {
     let site = Site::new();
     let all = || (2..=3).for_each(|node| site.ok(&setup(node, &format!("shop/node-{node}"))));
