@@ -4,6 +4,7 @@
 //! Not here: the check at the start (`disk::file`), before anything else is read.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -30,6 +31,12 @@ static CHANGING: Mutex<()> = Mutex::new(());
 
 fn number_in(text: &str) -> Option<u8> {
     text.split_whitespace().next()?.parse().ok()
+}
+
+/// Whether a data directory has a layout that the last release can open. Its node may be running.
+pub fn can_be_downgraded(dir: &Path) -> bool {
+    let text = std::fs::read_to_string(dir.join(FILE)).unwrap_or_default();
+    number_in(&text).is_some_and(|number| number < LAYOUT_NEWEST)
 }
 
 /// Whether this release can read a directory whose file has this text.

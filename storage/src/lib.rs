@@ -45,7 +45,7 @@ pub use disk::{SimCounts, SimDisk, SimFaults};
 pub use diverged::EntryDigest;
 pub use error::{OpenError, Poisoned};
 pub use group::GroupId;
-pub use layout::RegionsMark;
+pub use layout::{RegionsMark, can_be_downgraded};
 pub use log::GroupLog;
 #[cfg(any(test, feature = "test-util"))]
 pub use machine::MemoryGroup;

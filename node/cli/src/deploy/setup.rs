@@ -123,7 +123,7 @@ async fn install(
     // After the loss of its disk, the first node must not create a second cluster.
     let exists = machine.knows_cluster() || peers.iter().any(|peer| peer.is_in_cluster);
     let manifest = &Manifest {
-        bootstrap_until: Some(bootstrap_until(&machine, exists)),
+        bootstrap_until: bootstrap_until(&machine, exists),
         ..manifest.clone()
     };
     let (bootstrap, joining) = (
@@ -168,13 +168,14 @@ async fn install(
 }
 
 /// Until when the first node may create its cluster. A node that is alone has no other to join, and keeps that time for good.
-fn bootstrap_until(machine: &Machine, cluster_exists: bool) -> WallMs {
+fn bootstrap_until(machine: &Machine, cluster_exists: bool) -> Option<WallMs> {
     let now = SystemClock.wall();
     match machine.installed.as_ref().and_then(|old| old.bootstrap_until) {
         // A repeated `setup` changes no file.
-        Some(until) if cluster_exists || until > now.after(BOOTSTRAP_TIME / 2) => until,
-        None if cluster_exists => now,
-        Some(_) | None => now.after(BOOTSTRAP_TIME),
+        Some(until) if cluster_exists || until > now.after(BOOTSTRAP_TIME / 2) => Some(until),
+        // The last release cannot read a time.
+        None if cluster_exists => (!clinch_storage::can_be_downgraded(&machine.data)).then_some(now),
+        Some(_) | None => Some(now.after(BOOTSTRAP_TIME)),
     }
 }
 
