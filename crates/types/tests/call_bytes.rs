@@ -342,6 +342,7 @@ proptest! {
     ) {
         let request = CallRequest {
             id: id(session, seq),
+            names: None,
             dedup,
             target: Target::Id(actor(seq)),
             op,

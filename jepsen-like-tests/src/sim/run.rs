@@ -380,8 +380,7 @@ fn live(
         places.running(None);
     };
     let until = sim.now() + options.time;
-    let mut look_at = sim.now();
-    let mut listeners = Listeners::default();
+    let (mut look_at, mut listeners) = (sim.now(), Listeners::default());
     let (mut groups, mut crowd) = (Groups::default(), Crowd::default());
     let mut orders = Orders::new(crew.shop.clone());
     while sim.now() < until {
@@ -415,13 +414,11 @@ fn live(
     nemesis.heal(sim);
     nemesis.keep_one_disk_faulty(sim, step, broken);
     let waiting = || *crew.working.lock() + visitors.left() + callers.left();
-    let recovery_ms = match recover(sim, &mut nemesis, crew, step, waiting) {
-        Ok(took) => u64::try_from(took.as_millis())?,
-        Err(law) => {
-            broken.push(law);
-            return Ok((u64::try_from(RECOVERY_MAX.as_millis())?, nemesis.fired(sim)));
-        }
-    };
+    let recovered = recover(sim, &mut nemesis, crew, step, waiting).map_err(|law| broken.push(law));
+    let recovery_ms = u64::try_from(recovered.unwrap_or(RECOVERY_MAX).as_millis())?;
+    if recovered.is_err() {
+        return Ok((recovery_ms, nemesis.fired(sim)));
+    }
     // The laws at rest have time limits for bursts of writes.
     limits::lower(options.seed, false, shop.is_some());
     shop.iter()
@@ -442,8 +439,8 @@ fn live(
     replicas_agree(sim, broken);
     broken.append(&mut nemesis.broken);
     callers.copies.promote(sim, broken)?;
+    nemesis.fired.add(Fault::Restore.name(), restored);
     let mut fired = nemesis.fired(sim);
-    fired.add(Fault::Restore.name(), restored);
     if let Some(backups) = backups.filter(|_| broken.is_empty()) {
         let cuts = backups.end(sim, &callers.copies, types, broken)?;
         fired.add(Fault::Backup.name(), cuts);

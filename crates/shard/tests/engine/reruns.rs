@@ -513,6 +513,9 @@ fn planted_bugs_of_reruns_are_found() {
             clinch_types::probe::plant(Some(bug));
             test();
         };
-        assert!(std::thread::spawn(run).join().is_err(), "{bug}");
+        assert!(
+            std::thread::scope(|scope| scope.spawn(run).join()).is_err(),
+            "{bug}"
+        );
     }
 }

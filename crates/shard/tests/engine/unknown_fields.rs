@@ -59,7 +59,6 @@ enum Payment {
     Card {
         number: u32,
         #[serde(default, skip_serializing)]
-        #[expect(dead_code, reason = "it only declares the removal")]
         removed: IgnoredAny,
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         notes: BTreeMap<String, Value>,
