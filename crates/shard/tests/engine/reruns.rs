@@ -1,5 +1,6 @@
 //! A turn that runs again does not repeat the calls that it has awaited, nor its updates.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -38,6 +39,11 @@ impl Ledger {
         sleep(SECOND).await;
         self.0.push(amount);
         Ok(count)
+    }
+
+    #[action]
+    fn request(&self, c: &Ctx<Self>) -> String {
+        c.request_id().to_string()
     }
 
     #[action]
@@ -125,6 +131,24 @@ impl Shop {
         let has_stock = c.get::<Ledger>("stock").book(-1).await.is_ok();
         sleep(2 * SECOND).await;
         Ok(has_stock)
+    }
+
+    #[action]
+    async fn insist(&mut self, c: &Ctx<Self>) -> Result<()> {
+        while ledger(c).book(-1).await.is_err() {
+            sleep(SECOND / 5).await;
+        }
+        sleep(2 * SECOND).await;
+        Ok(())
+    }
+
+    #[action]
+    async fn requests(&self, c: &Ctx<Self>) -> Result<BTreeSet<String>> {
+        let mut requests = BTreeSet::new();
+        for _ in 0..3 {
+            requests.insert(ledger(c).request().await?);
+        }
+        Ok(requests)
     }
 
     #[action]
@@ -297,6 +321,21 @@ async fn refusal_is_replayed_only_after_a_write() {
         (has_stock.unwrap(), booked(&engine, "stock").await),
         (false, vec![7])
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn g5_call_that_was_repeated_until_it_wrote_takes_effect_once() {
+    let engine = Engine::start(registry());
+    let shop = engine.get::<Shop>("s");
+    let open = async {
+        sleep(SECOND / 2).await;
+        engine.get::<Ledger>("a").book(7).await.unwrap();
+    };
+    let (result, ()) = tokio::join!(interrupted(&engine, shop.insist()), open);
+    result.unwrap();
+    assert_eq!(booked(&engine, "a").await, [7, -1]);
+    let requests = shop.requests().await.unwrap();
+    assert_eq!(requests.len(), 3, "each try has its own key for side effects");
 }
 
 #[tokio::test(start_paused = true)]
