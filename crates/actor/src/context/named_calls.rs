@@ -12,7 +12,7 @@ use clinch_types::{
 
 use super::call_sessions::CallSession;
 use crate::cbor::with_sorted_maps;
-use crate::{Error, OutgoingCall, Turn};
+use crate::{Error, OutgoingCall, Turn, derived_request};
 
 /// What a turn knows about the calls that it awaits.
 #[derive(Default)]
@@ -22,11 +22,24 @@ pub(super) struct NamedCalls {
     session: Option<Arc<CallSession>>,
     /// How often it has made a call, by the hash of its action, and by that of its arguments too.
     counts: BTreeMap<u128, u64>,
+    /// The last call of an action, by the hash of that, if it has left no record.
+    void: BTreeMap<u128, Named>,
     /// Named calls without an answer.
     open: u32,
     has_written: bool,
     /// The hash of the arguments with which an idempotency key has succeeded, by that of target and key.
     keys: BTreeMap<u128, u128>,
+}
+
+/// The names of one call, and what they come from.
+#[derive(Clone, Copy)]
+struct Named {
+    action: u128,
+    arguments: u128,
+    content: u128,
+    position: u128,
+    /// How many calls have had these names before.
+    repeats: u64,
 }
 
 impl NamedCalls {
@@ -39,12 +52,38 @@ impl NamedCalls {
         *count += 1;
         hash.wrapping_add((*count).into())
     }
+
+    /// A call that repeats one without a record takes its names: a rerun may need fewer tries, and must find the one that has written.
+    fn name(&mut self, action: u128, arguments: u128) -> Named {
+        match self.void.remove(&action) {
+            Some(last) if last.arguments == arguments => Named {
+                repeats: last.repeats + 1,
+                ..last
+            },
+            _ => Named {
+                action,
+                arguments,
+                content: self.count(arguments),
+                position: self.count(action),
+                repeats: 0,
+            },
+        }
+    }
+
+    fn left_no_record(&mut self, named: Named) {
+        let count = self.counts.get(&named.action).copied().unwrap_or_default();
+        if named.position == named.action.wrapping_add(count.into()) {
+            self.void.insert(named.action, named);
+        }
+    }
 }
 
 /// A named call under way. If it is dropped, it may have written.
 pub(crate) struct OpenCall {
     turn: Arc<Turn>,
     _session: Arc<CallSession>,
+    /// `None` for a raw request, whose error does not say whether it is stored.
+    named: Option<Named>,
 }
 
 impl OpenCall {
@@ -53,9 +92,13 @@ impl OpenCall {
         let may_have_written = |error: &Error| {
             error.is(group::GUARD, code::REQUEST_TIMEOUT) || error.is(group::ACTOR, code::PARTLY_DONE)
         };
+        let has_written = is_stored || error.is_some_and(may_have_written);
         self.turn.named_calls(|calls| {
             calls.open -= 1;
-            calls.has_written |= is_stored || error.is_some_and(may_have_written);
+            calls.has_written |= has_written;
+            if let Some(named) = self.named.filter(|_| !has_written) {
+                calls.left_no_record(named);
+            }
         });
     }
 }
@@ -167,30 +210,37 @@ impl Turn {
             what[1],
             what[2],
         ]);
-        let content = hash_of_arguments(action, &call.op, arguments);
+        let arguments = hash_of_arguments(action, &call.op, arguments);
         // A TypeScript action that fails keeps what it has written.
         let is_hosted = matches!(&call.op, CallOp::Action { name, .. } if name == hosted::CALL);
         let (namespace, has_updated) = (CallNames::namespace_of(&turn.actor.namespace), turn.has_lasting());
-        let session = turn.named_calls(|calls| {
+        let (session, named) = turn.named_calls(|calls| {
             let session = calls
                 .session
                 .get_or_insert_with(|| sessions.take(|| turn.host.random_u128()))
                 .clone();
+            let named = calls.name(action, arguments);
             calls.open += 1;
             call.request = Some(session.next_request());
             call.names = Some(Box::new(CallNames {
-                content: calls.count(content),
-                position: calls.count(action),
+                content: named.content,
+                position: named.position,
                 namespace,
                 fence: session.all.fence_of(turn.actor.id.slot()),
                 ownership: session.all.ownership,
                 stores_refusal: calls.has_written || has_updated || is_hosted,
             }));
-            session
+            (session, named)
         });
+        if named.repeats > 0 && call.cause.is_none() {
+            // Otherwise its target would have the same key for side effects as in the last try.
+            let (content, repeats) = (named.content.to_be_bytes(), named.repeats.to_be_bytes());
+            call.cause = Some(Box::new(derived_request(&[b"repeat", &content, &repeats])));
+        }
         Some(OpenCall {
             turn,
             _session: session,
+            named: Some(named).filter(|_| !matches!(call.op, CallOp::Http(_))),
         })
     }
 
