@@ -9,14 +9,15 @@ use bytes::Bytes;
 use clinch_seams::NodeRng;
 use clinch_storage::{Batch, BatchBuilder, GroupId, MemoryGroup};
 use clinch_types::{
-    ActorId, CallMeta, CallReply, Key, RegionId, RequestId, SessionId, ShardId, Slot, WallMs, codec,
+    ActorId, CallMeta, CallNames, CallReply, Key, RegionId, RequestId, SessionId, ShardId, Slot, WallMs,
+    codec,
 };
 
 use super::store::CopyStore;
 use super::upkeep::Upkeep;
 use super::{CopyFilter, CopyMark, CopyPart, Page, Row, Wanted, store_part};
 use crate::Provisional;
-use crate::calls::dedup::WINDOW;
+use crate::calls::dedup::{WINDOW, WINDOW_LONG};
 use crate::store::commit::Commit;
 use crate::store::keys::{self, ActorRecord, DedupRecord, KeyHash, copied};
 
@@ -361,4 +362,34 @@ fn copy_keeps_only_the_last_answer_of_a_queue_of_sends_for_long() {
         Vec::from_iter(all.into_iter().filter(is_kept)),
         [key(1, 300), key(2, 1)]
     );
+}
+
+#[test]
+fn copy_keeps_the_answers_to_named_calls_only_for_the_last_minutes_of_their_source() {
+    let (early, late) = (WallMs(1), WallMs(2).after(WINDOW));
+    let all = [(1, SOURCE, late), (2, SOURCE, early), (3, ShardId(8), early)];
+    let key = |content| copied(&keys::dedup(CallNames::request_of(content)));
+    let (group, mut batch) = (MemoryGroup::new(GroupId(1)), BatchBuilder::new());
+    for (content, shard, at) in all {
+        let meta = CallMeta {
+            actor: ActorId::default(),
+            shard,
+            epoch: Default::default(),
+            version: Default::default(),
+            created: false,
+        };
+        let (long, output) = (true, Vec::new());
+        let reply = CallReply { meta, output };
+        let record = codec::encode(&DedupRecord { at, long, reply });
+        batch.put(&key(content), &record.expect("a small record"));
+    }
+    group.apply(batch.finish()).expect("a sound batch");
+    let reader = group.reader();
+    let mut commit = Commit::new(Arc::default(), Arc::new(Provisional::new(reader.clone())));
+    Upkeep::default()
+        .step(&reader, &mut commit, early.after(WINDOW_LONG))
+        .expect("a readable store");
+    group.apply(commit.cut()).expect("a sound batch");
+    let is_kept = |content| reader.get(&key(content)).expect("a readable store").is_some();
+    assert_eq!([1, 2, 3].map(is_kept), [true, false, true]);
 }
