@@ -3,12 +3,13 @@
 //!
 //! Not here: the records that the source sends (`store`).
 
+use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_storage::GroupReader;
-use clinch_types::{ActorId, WallMs, codec, limit};
+use clinch_types::{ActorId, CallNames, ShardId, WallMs, codec, limit};
 use tokio::time::Instant;
 
 use super::missing_key;
@@ -29,6 +30,8 @@ pub(crate) struct Upkeep {
     answers: Walk,
     /// When the next search for old answers begins.
     again_at: Option<Instant>,
+    /// The time of the latest answer that was read, for each source.
+    latest: BTreeMap<ShardId, WallMs>,
     actors: Walk,
     has_all_keys: bool,
 }
@@ -83,7 +86,12 @@ impl Upkeep {
             } else {
                 WINDOW
             };
-            if record.at.after(window) < now {
+            let latest = self.latest.entry(record.reply.meta.shard).or_default();
+            *latest = record.at.max(*latest);
+            // A copy does not learn that a named call is acknowledged. The last ones of a lost source stay for the reruns after a promotion.
+            let name = keys::parse_dedup(&key[1..]).and_then(CallNames::content_in);
+            let is_overtaken = name.is_some() && record.at.after(WINDOW) < *latest;
+            if is_overtaken || record.at.after(window) < now {
                 commit.write(key.to_vec(), Write::Delete);
             }
         }
