@@ -8,7 +8,9 @@ use std::time::Duration;
 use clinch_engine_tests::Engine;
 use clinch_engine_tests::prelude::*;
 use clinch_engine_tests::socket::target;
-use clinch_types::{CallNames, CallOp, CallRequest, RegionId, RequestId, SessionId};
+use clinch_shard::images::{Fill, unused_version};
+use clinch_shard::{Discard, DiscardStep};
+use clinch_types::{CallNames, CallOp, CallRequest, RegionId, RequestId, SessionId, Version, codec};
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -557,4 +559,26 @@ fn planted_bugs_of_reruns_are_found() {
             "{bug}"
         );
     }
+}
+
+/// The image may have the actor, without the effect of the call.
+#[tokio::test(start_paused = true)]
+async fn import_of_a_namespace_drops_the_answer_of_a_destroyed_actor() {
+    let engine = Engine::start(registry());
+    let id = engine.request(&named(1, (1, 1), 10)).await.unwrap().meta.actor;
+    engine.get::<Ledger>("a").destroy().await.unwrap();
+    let version = unused_version(Version(9), engine.now());
+    engine.know_import(2, version);
+    engine.restart(registry()).await;
+    assert_eq!(answers(&engine), 1);
+    let step = DiscardStep {
+        namespace: "default".into(),
+        part: Discard::Answers,
+        after: Vec::new(),
+        is_done: false,
+    };
+    let request = codec::encode(&Fill::Clear(step, version)).unwrap();
+    let clear = CallRequest::new(clinch_types::Target::Id(id), CallOp::Image { request });
+    engine.request(&clear).await.unwrap();
+    assert_eq!(answers(&engine), 0);
 }
