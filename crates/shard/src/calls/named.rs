@@ -31,6 +31,17 @@ pub(crate) struct NamedAnswer {
     pub(crate) answer: Option<Answer>,
 }
 
+/// Whether a record is the answer to a named call of this namespace. Its actor may be destroyed.
+pub(crate) fn is_of_namespace(key: &[u8], value: &[u8], name: &str) -> bool {
+    let namespace = || {
+        keys::parse_dedup(key).and_then(CallNames::content_in)?;
+        let record: DedupRecord = codec::decode(value).ok()?;
+        let named: NamedAnswer = codec::decode(&record.reply.output).ok()?;
+        Some(named.namespace)
+    };
+    namespace() == Some(CallNames::namespace_of(name))
+}
+
 struct Entry {
     named: NamedAnswer,
     stored: Option<Stored>,
@@ -256,7 +267,7 @@ impl NamedCalls {
         self.remove_stored(|_, stored| stored.meta.actor == id);
     }
 
-    /// The same for a namespace that is removed or set back.
+    /// The same for a namespace whose records are discarded. After an import, the next ownership loads what is left.
     pub(crate) fn forget_namespace(&mut self, name: &str) {
         let namespace = CallNames::namespace_of(name);
         self.remove_stored(|named, _| named.namespace == namespace);

@@ -16,7 +16,7 @@ use super::PromotedActor;
 use super::outliving::{SENDS, is_send, namespace_in};
 use super::state::Copies;
 use crate::Release;
-use crate::calls::named::NamedCalls;
+use crate::calls::named::{NamedCalls, is_of_namespace};
 use crate::images::versions::note_deleted;
 use crate::regions::homes::put_grant;
 use crate::regions::moves::Moves;
@@ -185,6 +185,7 @@ impl Copies<'_> {
                 }
                 _ if kind == RecordKind::KeyedAnswer => KeyedRecord::read(value)?.namespace == step.namespace,
                 _ if is_send(key) => namespace_in(key, value).as_ref() == Some(&step.namespace),
+                Discard::Answers if is_of_namespace(key, value, &step.namespace) => true,
                 Discard::Answers => match answered_by(value) {
                     Some(id) => self.is_in(id, &step.namespace)?,
                     None => false,
