@@ -386,8 +386,8 @@ impl IntoWallMs for jiff::Timestamp {
 ///
 ///     #[action]
 ///     async fn reward(&mut self, c: &Ctx<Self>) -> Result<()> {
-///         // Waits for the reply. The key deduplicates the call if this turn is retried.
-///         c.get::<Account>("ada").deposit(1).idempotency_key(c.request_id().to_string()).await?;
+///         // Waits for the reply. If this turn runs again after a failover, it gets the same reply.
+///         c.get::<Account>("ada").deposit(1).await?;
 ///         // Delivered exactly once, after this turn commits.
 ///         c.get::<Account>("bob").deposit(1).send()?;
 ///         // Runs on this actor in a minute.
