@@ -397,3 +397,23 @@ fn held_call_runs_before_the_end_of_its_connection() -> anyhow::Result<()> {
         Ok(())
     })?
 }
+
+#[cfg(all(feature = "planted", debug_assertions))]
+#[test]
+fn planted_bugs_of_planned_changes_are_found() {
+    for (bug, found) in [
+        ("slow-calls-not-held", "not within a minute"),
+        ("slow-calls-cut-off", "started again"),
+    ] {
+        clinch_types::probe::plant(Some(bug));
+        let run = || {
+            let mut sim = registry().simulate(21).nodes(1).shards(1).start()?;
+            load(&mut sim, 4000)?;
+            split(&mut sim)?;
+            until(&mut sim, "the split ends", is_split)?;
+            check(&mut sim, SECOND)
+        };
+        let error = run().unwrap_err().to_string();
+        assert!(error.contains(found), "{bug}: {error}");
+    }
+}

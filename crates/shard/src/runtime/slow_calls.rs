@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clinch_actor::trouble::Who;
 use clinch_actor::{ActionKind, Turn};
-use clinch_types::{ActorId, ConnId};
+use clinch_types::{ActorId, ConnId, planted};
 use tokio::time::Instant;
 
 use crate::Work;
@@ -140,7 +140,7 @@ impl SlowCalls {
         } else if !is_certain {
             self.asked = Some(now);
         }
-        if self.interrupts_until.is_some_and(|until| now < until) {
+        if self.interrupts_until.is_some_and(|until| now < until) || planted!("slow-calls-cut-off") {
             self.stage.get_or_insert_with(|| Stage::new(false)).interrupts = true;
             return true;
         }

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use clinch_actor::{ActionKind, ActorMeta, Turn};
-use clinch_types::{ActorId, CallError, CallOp, CallRequest, Target, hosted};
+use clinch_types::{ActorId, CallError, CallOp, CallRequest, Target, hosted, planted};
 
 use super::Shard;
 use crate::{Callee, PendingCall, Work};
@@ -97,6 +97,7 @@ impl WindDown<'_> {
         if length.is_none() && !is_left
             || is_of_runner(&actor.meta, what)
             || is_awaited(shard, &actor.meta, call)
+            || planted!("slow-calls-not-held")
         {
             return false;
         }
