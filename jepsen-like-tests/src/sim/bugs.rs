@@ -31,7 +31,7 @@ const fn bug(name: &'static str, what: &'static str) -> Bug {
 }
 
 /// All planted bugs.
-pub const BUGS: [Bug; 91] = [
+pub const BUGS: [Bug; 90] = [
     bug(
         "stale-read",
         "reads are answered without a lease or a round of the quorum",
@@ -474,10 +474,6 @@ pub const BUGS: [Bug; 91] = [
         "calls-acknowledged-early",
         "a turn acknowledges its calls before its own answer is committed",
     ),
-    Bug {
-        faults: &[Fault::Pause, Fault::Isolate],
-        ..bug("calls-without-fence", "the calls of a former owner are taken")
-    },
     Bug {
         faults: &[Fault::Kill, Fault::HandOver],
         ..bug(

@@ -20,7 +20,7 @@ const LIMITS: [Limit; 4] = [
         name: "Shard",
         keyword: "impl",
         folder: "crates/shard/src",
-        methods: 278,
+        methods: 277,
         instead: "give the feature a type of its own, in a folder of its own",
     },
     Limit {
