@@ -34,7 +34,7 @@ impl Wallet {
         self.keys.insert(c.request_id().to_string());
     }
 
-    #[action]
+    #[action(repeatable)]
     async fn pay_twice(c: Ctx<Self>) -> Result<()> {
         c.try_update(Self::pay).await?;
         c.try_update(Self::pay).await
