@@ -60,7 +60,7 @@ async fn garbage_from_a_client_is_refused_with_a_reason() {
     assert!(
         refusal(client.ask(to, kind::CALL, longer).await)
             .1
-            .contains("1 bytes after the end")
+            .contains("an unknown field at its end")
     );
     let mut newer = sound;
     newer[0] = 9;
