@@ -72,7 +72,7 @@ pub(super) const SELDOM: [&str; 16] = [
 ];
 
 /// Every place in the product.
-pub(super) const ALL: [&str; 66] = [
+pub(super) const ALL: [&str; 67] = [
     "append.disk_full",
     "append.log_full",
     "checkpoint.after_write",
@@ -86,6 +86,7 @@ pub(super) const ALL: [&str; 66] = [
     "group.state_ahead_of_log",
     "group.state_rebuilt",
     "group.usual_timeouts",
+    "layout.marked",
     "life.erase",
     "log.after_sync",
     "log.after_write",

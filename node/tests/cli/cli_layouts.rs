@@ -51,10 +51,7 @@ fn older_data_wait_for_a_dead_node_until_it_is_removed_and_then_rise_by_themselv
     let running = [1, 2].map(|node| nodes.start(node, MOVED));
     nodes.wait_for(1, "/ready", 503, "node 3 is down or runs an earlier release");
     wait_until("the node is removed", || {
-        run(&args("nodes remove 3 --dead"))
-            .status
-            .success()
-            .then_some(())
+        run(&args("nodes remove 3 --dead")).status.success().then_some(())
     });
     nodes.wait_for(1, "/ready?shards=all", 200, "");
     key_counts_once(&gateway, None);

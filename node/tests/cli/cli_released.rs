@@ -210,7 +210,7 @@ fn a_data_directory_with_digests_opens_with_its_limit_pause_and_failed_send() {
         assert_eq!(stdout_of(&read).trim(), "4");
 
         // Erasing an actor drops its failed send, and that of no other.
-        for (name, key, is_left) in [("counter", "paused", true), ("account", "rich", false)] {
+        for (name, key, is_left) in [("counter", "paused", true), ("account", "payer", false)] {
             let list = dir.path().join("list");
             std::fs::write(&list, json!({ "name": name, "key": key }).to_string()).unwrap();
             stdout_of(

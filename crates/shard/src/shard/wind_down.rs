@@ -159,10 +159,14 @@ fn is_of_runner(actor: &ActorMeta, action: &str) -> bool {
     hosted::is_hosted(&actor.name) && action != hosted::CALL
 }
 
-/// Whether a running turn of the shard may wait for this call of an actor.
+/// Whether a turn that the change waits for may wait for this call of an actor.
 fn is_awaited(shard: &Shard, actor: &ActorMeta, call: &PendingCall) -> bool {
     if !call.is_of_actor {
         return false;
+    }
+    // A switch needs all shards at rest at once, so the caller's shard would wait for this one, and this one for it.
+    if shard.copies.is_switch_near(shard.context.region) {
+        return true;
     }
     let by_key = Target::Key {
         namespace: actor.namespace.to_string(),

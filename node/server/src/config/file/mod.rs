@@ -345,7 +345,7 @@ mod tests {
                 ("http.trusted-proxies", _) => ("::1, 10.0.0.0/8", "10.0.0.0/8"),
                 ("storage.engine", _) => ("Redb", "redb"),
                 ("auth", _) => ("Tokens", "tokens"),
-                (_, Kind::Flag) => ("false", "false"),
+                (_, Kind::Flag | Kind::FlagOrTime) => ("false", "false"),
                 (_, Kind::Number) => ("77", "77"),
                 _ => ("some", "some"),
             };
