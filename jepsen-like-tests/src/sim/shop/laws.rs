@@ -12,7 +12,13 @@ pub(super) const WHOLE: &str = "A42 a sale is whole, and only a restore undoes i
 pub(super) const SERVES: &str = "A43 a restore ends, and the shop serves (G11)";
 
 /// The first violation of each law. `tills` are in the order of their keys, and must have the `certain` sales.
-pub(super) fn check(tills: &[Books], charges: &Charges, certain: &BTreeSet<i64>) -> Vec<Broken> {
+/// `was_upgraded`: a restore may have repeated a run at a later layout, which has another rule for the keys of steps.
+pub(super) fn check(
+    tills: &[Books],
+    charges: &Charges,
+    certain: &BTreeSet<i64>,
+    was_upgraded: bool,
+) -> Vec<Broken> {
     let mut broken = BTreeMap::new();
     let mut breaks = |law, text| {
         broken.entry(law).or_insert(text);
@@ -27,7 +33,8 @@ pub(super) fn check(tills: &[Books], charges: &Charges, certain: &BTreeSet<i64>)
     // The derivation is frozen, so work with the same causes must keep its automatic key, too.
     let mut keyed = BTreeSet::new();
     for &sale in charges.automatic.values() {
-        if !keyed.insert(sale) && !has_time(sale) {
+        let may_differ = has_time(sale) || was_upgraded && Payment::of(sale) == Payment::Run;
+        if !keyed.insert(sale) && !may_differ {
             breaks(ONCE, format!("{} has had two automatic keys", name(sale)));
         }
     }

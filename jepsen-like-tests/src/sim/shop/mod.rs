@@ -32,7 +32,7 @@ use super::clients::callers::request;
 use super::fired::Fired;
 use super::nemesis::Nemesis;
 use super::run::RECOVERY_MAX;
-use super::{Broken, Fault};
+use super::{Broken, Fault, limits};
 
 const NAMESPACE: &str = "shop";
 /// So many sales in a row have each kind of payment at each till.
@@ -302,7 +302,8 @@ impl RestoredShop {
                     return Ok(());
                 }
             };
-            let wrong = laws::check(&tills, &self.provider.0.lock(), &known.certain);
+            let was_upgraded = !limits::begins_with_newest_layout(sim.seed());
+            let wrong = laws::check(&tills, &self.provider.0.lock(), &known.certain, was_upgraded);
             // They must stay right: a doubled send may be the last one.
             if was_right || sim.now() > until {
                 broken.extend(wrong);
