@@ -41,8 +41,10 @@ use reservation::PortReservation;
 
 /// Maximum number of nodes in a local cluster: their gateway ports must stay below their QUIC ports.
 pub const NODES_MAX: u32 = 100;
-/// How long a node may take to stop before it is killed.
-const STOP_MAX: Duration = Duration::from_secs(10);
+/// How long a node may take to stop before it is killed, as in production. It waits for slow actions.
+const STOP_MAX: Duration = Duration::from_secs(120);
+/// The same if all stop together, and none has a successor.
+const STOP_ALL_MAX: Duration = Duration::from_secs(10);
 /// Timeout of one request for the state of the cluster.
 const ASK_MAX: Duration = Duration::from_secs(5);
 /// Timeout of a call through a gateway.
@@ -351,7 +353,7 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Stops a node gracefully. A node that has not ended after ten seconds is killed.
+    /// Stops a node gracefully. A node that has not ended after two minutes is killed.
     ///
     /// # Errors
     /// When the node does not run.
@@ -362,12 +364,13 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Stops all running nodes at once, each as [`LocalCluster::stop`] does.
+    /// Stops all running nodes at once, gracefully. One that has not ended after ten seconds is killed.
     pub async fn stop_all(&self) {
         self.nodes
             .values()
             .for_each(|node| node.down.store(true, Ordering::Relaxed));
-        futures_util::future::join_all(self.running().values().map(|process| process.stop(STOP_MAX))).await;
+        futures_util::future::join_all(self.running().values().map(|process| process.stop(STOP_ALL_MAX)))
+            .await;
     }
 
     /// Waits until the process of a node has ended, and returns its exit status.
