@@ -145,7 +145,7 @@ export const rules = {
       await reaches("watch", key + type);
       const join = (isKept) => Promise.all([reaches("transaction", key + type).then(() => handle.join(isKept)), handle.undo()]);
       await assert.rejects(join(false), { code: "transaction_left_open" });
-      await Promise.all([line((said) => said.includes(`type ${type} has`) && said.includes("c.db.transaction()")), join(true)]);
+      await assert.rejects(join(true), { code: "internal_error" });
       await Promise.all([watching, letProceed(key + type)]);
       assert.equal(await handle.read(), 0);
     }

@@ -111,10 +111,10 @@ class BodyWriter {
  * @param {unknown[]} args
  */
 function send(gate, call, args) {
-  if (!gate || gate.isOpen(sizeOf(args))) return call();
+  if (!gate || (!gate.input.delaysEvents && gate.isOpen(sizeOf(args)))) return call();
   const handler = handlers.getStore();
   if (handler) handler.hasHeld = true;
-  const sent = gate.hold(call, sizeOf(args)).catch(gate.report);
+  const sent = gate.hold(call, sizeOf(args), "event").catch(gate.report);
   // A transaction that awaits the closing of a socket would wait for itself.
   return gate.transactions.current ? Promise.resolve() : sent;
 }

@@ -40,13 +40,13 @@ const about = (ctx, what, waits = []) => ({ actor: ctx.actorId(), name: ctx.name
 /**
  * @param {Native} ctx
  * @param {{ kind: string, what: string }} source
- * @param {{ code: string, cause?: string, stack?: string, record?: string }} failure
+ * @param {{ code: string, cause?: string, stack?: string, record?: string, count?: number }} failure
  * @param {Iterable<{ url: string }>} [waits] The requests that have led to it.
  */
 export function reportFailure(ctx, { kind, what }, failure, waits) {
   try {
     const same = unreported.length >= FAILURES_MAX && unreported.findLast((one) => one.kind === kind && one.name === ctx.name());
-    if (same) same.count++;
+    if (same) same.count += failure.count ?? 1;
     else unreported.push({ ...about(ctx, what, waits), kind, count: 1, ...failure });
   } catch {
     // The handler must end as it would without the report.

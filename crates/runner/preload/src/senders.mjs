@@ -1,10 +1,11 @@
-// Decides for which actors a request or a write to a socket waits.
+// Decides for which actors a request, a query or a write to a socket waits.
 //
 // Invariant: a request leaves only after the changes of the actor in whose async context it starts, and of one whose `c` was just used there.
 // The other waits have a time limit, promise nothing and fail nothing.
 
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { handlers } from "./handler.mjs";
+import { reportFailure } from "./reports.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Handler } from "./handler.mjs" */
 
@@ -16,8 +17,11 @@ const OTHERS_LIMIT = { ms: 2000, late: new WeakSet(), isOfSocket: false };
 export const activeGates = new Set();
 /** @type {Promise<unknown> | undefined} Shared by the requests of one turn of the event loop. */
 let nextRound;
-/** @type {WeakMap<object, { began: number, end: Promise<void> }>} The last time limit on each wait. The writes of one millisecond share it. */
+/** @type {WeakMap<object, { began: number, count: number, end: Promise<void> }>} The last time limit on each wait. The writes of one millisecond share it. */
 const limits = new WeakMap();
+/** @type {WeakMap<Gate, number>} The writes to sockets that have left before their commit, and are not reported yet. */
+const earlyWrites = new WeakMap();
+const EARLY_WRITE = "a write to a socket has left before the changes of its actor were committed. Await c.saveState({ immediate: true }) before it";
 
 /** @param {Gate} gate The running code uses this actor. */
 export function noteUse(gate) {
@@ -37,11 +41,30 @@ export function beforeRequest(callsActor = false, bytes = 0) {
   return waits.some(Boolean) ? Promise.all(waits) : undefined;
 }
 
+/** @param {Handler} handler The same for its query through a driver. Other actors do not delay that. */
+export function beforeQuery(handler) {
+  const waits = [ownWait(handler, false, 0), otherWait(handler)];
+  return waits.some(Boolean) ? Promise.all(waits) : undefined;
+}
+
 /** The same for a write to a socket. It never rejects, because the socket may carry the bytes of others. */
 export function beforeWrite() {
   const handler = handlers.getStore();
+  if (handler && !handler.isDetached && (handler.gate.failure || SOCKET_LIMIT.late.has(handler.gate))) noteEarlyWrites(handler.gate, 1);
   const waits = [handler?.gate, handler?.otherGate].map((gate) => gate && limitedWait(gate, SOCKET_LIMIT));
   return waits.every(Boolean) ? Promise.all(waits) : waits.find(Boolean);
+}
+
+/** @type {(gate: Gate, count: number) => void} Those of one turn of the event loop share a report. */
+function noteEarlyWrites(gate, count) {
+  const [{ ctx }, before] = [gate, earlyWrites.get(gate)];
+  if (!ctx) return;
+  earlyWrites.set(gate, (before ?? 0) + count);
+  if (before) return;
+  void nextTurn().then(() => {
+    reportFailure(ctx, { kind: "background", what: "socket" }, { code: "actor.write_before_commit", cause: EARLY_WRITE, count: earlyWrites.get(gate) });
+    earlyWrites.delete(gate);
+  });
 }
 
 /** @type {(handler: Handler, callsActor: boolean, bytes: number) => Promise<unknown> | undefined} */
@@ -70,16 +93,22 @@ function limitedWait(gate, { ms, late, isOfSocket }) {
   const wait = gate.ctx && !gate.failure && !late.has(gate) && (isOfSocket ? gate.confirmWrite() : gate.confirmUnlessInTransaction());
   if (!wait) return undefined;
   const [last, began] = [limits.get(wait), Date.now()];
-  if (last?.began === began) return last.end;
+  if (last?.began === began) return (last.count++, last.end);
+  const giveUp = () => {
+    if (isOfSocket && limit.count > 0) noteEarlyWrites(gate, limit.count);
+    limit.count = 0;
+  };
   /** @type {Promise<void>} */
   const end = new Promise((resolve) => {
     const timer = setTimeout(() => {
       if (!isOfSocket && !late.has(gate)) gate.report(`its commit takes more than ${ms} ms, so requests of other actors no longer wait for it`);
+      giveUp();
       resolve(void late.add(gate));
     }, ms);
-    void wait.catch(() => {}).then(() => (late.delete(gate), resolve(clearTimeout(timer))));
+    void wait.catch(giveUp).then(() => (late.delete(gate), resolve(clearTimeout(timer))));
   });
-  limits.set(wait, { began, end });
+  const limit = { began, count: 1, end };
+  limits.set(wait, limit);
   return end;
 }
 

@@ -1,10 +1,12 @@
-// Gives an actor a short time to commit before it writes through `node:net`, `node:tls` or `node:http2`, as database drivers do.
+// Gives an actor a short time to commit before it writes through `node:net`, `node:tls` or `node:http2`.
 //
 // Invariant: each write is sent, in order. No socket is failed, because the async context does not tell whose bytes it carries.
+// Not here: the database drivers whose queries wait themselves (`drivers.mjs`).
 
 import Module from "node:module";
 import { createRequire } from "node:module";
 import process from "node:process";
+import { PASSED } from "./drivers.mjs";
 import { Handler, admitted, handlers } from "./handler.mjs";
 import { copyChunk, tails, writeLater } from "./requests.mjs";
 import { beforeWrite } from "./senders.mjs";
@@ -13,11 +15,14 @@ import { wrap } from "./wrap.mjs";
 
 /** @type {WeakMap<object, Set<Promise<unknown>>>} What the buffered writes of a stream wait for. Each wait begins at its `write`, so they do not add up. */
 const bufferedWaits = new WeakMap();
+/** The sockets of those drivers. All that they carry has passed already. */
+const ofDrivers = new WeakSet();
 
 /** @param {Native} Stream It passes on one write at a time, and buffers the others itself. */
 function wrapWrites(Stream) {
   wrap(Stream, "end write", (stream, call, args) => {
-    const isRequest = admitted.getStore()?.isOpen || (stream._httpMessage && !stream._httpMessage.writeHead);
+    if (admitted.getStore() === PASSED) ofDrivers.add(stream);
+    const isRequest = ofDrivers.has(stream) || admitted.getStore()?.isOpen || (stream._httpMessage && !stream._httpMessage.writeHead);
     const ready = args[0] && !isRequest && !stream._isStdio && !stream.isTTY && beforeWrite();
     if (ready) bufferedWaits.set(stream, (bufferedWaits.get(stream) ?? new Set()).add(ready));
     if (bufferedWaits.has(stream) || tails.has(stream)) args[0] = copyChunk(args[0]);
@@ -90,6 +95,8 @@ export function wrapSockets() {
   const [{ Socket }, http2] = ["node:net", "node:http2"].map(createRequire(process.execPath));
   wrapWrites(Socket);
   wrap(Socket, "emit", emitWithoutFailure);
+  // A query may have opened the socket. Those of its listeners have not passed with it.
+  wrap(Socket, "emit", (socket, call) => (admitted.getStore() === PASSED ? (ofDrivers.add(socket), admitted.run({ isOpen: false }, call)) : call()));
   let hasSessions = false;
   http2.connect = new Proxy(http2.connect, {
     apply(...call) {

@@ -68,6 +68,10 @@ export class Transactions {
     return undefined;
   }
 
+  get isWanted() {
+    return this.#spans.size > 0;
+  }
+
   get hasBegun() {
     return [...this.#spans].some(({ hasBegun }) => hasBegun);
   }
@@ -87,11 +91,16 @@ export class Transactions {
     if (gate.isMigrating) return this.add(isManual);
     gate.loadState();
     const isQueued = this.#spans.size > 0;
-    const first = isQueued ? Promise.all([this.#lastEnd, this.current?.ended]).then(() => nextTurn()).then(() => gate.confirm()) : gate.confirm();
+    const first = isQueued ? Promise.all([this.#lastEnd, this.current?.ended]).then(() => nextTurn()).then(() => this.#confirm()) : this.#confirm();
     const span = this.add(isManual);
     this.#lastEnd = span.ended;
     if (first || !isManual) span.prepared = this.#begin(span, first);
     return span;
+  }
+
+  /** It does not wait for writes at the input gate, which wait for the transaction. */
+  #confirm() {
+    return this.gate.confirm(false, 0, "first");
   }
 
   /**
@@ -105,7 +114,7 @@ export class Transactions {
     try {
       await (first ?? nextTurn());
       for (let delays = 1; !span.hasBegun && seen !== this.heldRequests; delays++) {
-        const wait = this.gate.confirm();
+        const wait = this.#confirm();
         [seen, span.hasBegun] = [this.heldRequests, delays === DELAYS_MAX];
         await wait;
       }
@@ -122,6 +131,7 @@ export class Transactions {
       if (this.current === span) this.current = undefined;
     });
     this.#spans.add(span);
+    this.gate.input.passSaves();
     return span;
   }
 
@@ -130,6 +140,7 @@ export class Transactions {
     this.current = span;
     span.hasWritten = span.isManual;
     this.gate.writeWait = undefined;
+    this.gate.input.keepFor(span);
     for (const listener of this.onOpen) listener();
     const message = "An output needs a commit, but an SQL transaction of its actor is open, and may be waiting for it. Make requests before or after the transaction.";
     const timer = setInterval(() => this.gate.isHolding && (clearInterval(timer), this.gate.report(message)), LOG_MS).unref();
@@ -161,7 +172,7 @@ export class Transactions {
    */
   includes(handler) {
     const { gate } = this;
-    return this.isCallback(handler) && !gate.failure && !gate.findChange() && gate.edits === handler.callbackOf?.edits;
+    return this.isCallback(handler) && !gate.failure && !gate.input.hasOwnWrite && !gate.findChange() && gate.edits === handler.callbackOf?.edits;
   }
 
   /** The actor has stopped. */

@@ -1,0 +1,164 @@
+// Tests the input gate, the author of writes inside `BEGIN`, and the database drivers. Needs PostgreSQL and Valkey on the PATH.
+//
+//   node test-gates.mjs [PATTERN]      with the variables of test-harness.mjs
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import fs from "node:fs";
+import net from "node:net";
+import path from "node:path";
+import { text } from "node:stream/consumers";
+import { setTimeout as delay } from "node:timers/promises";
+import { EARLY_MS, connect, ignore, letProceed, next, open, portOf, reaches } from "./test-clients.mjs";
+import { hasReceived, startDatabases } from "./test-databases.mjs";
+import { PRELOAD, RIVETKIT, VERSION, client, connectRunner, folder, line, relay, runTests, test } from "./test-harness.mjs";
+
+const CALLS = 12;
+const many = (call) => Promise.all(Array.from({ length: CALLS }, call));
+const assertFive = (results) => assert.equal(results.filter(Boolean).length, 5);
+
+const spending = (type, form) => async (key) => {
+  const handle = client[type].getOrCreate([key]);
+  await handle.read();
+  assertFive(await many(() => handle.spend(form)));
+};
+
+/** Returns an actor whose gate is closed until its commits are released. */
+async function openHeld(type, key) {
+  const { handle, id } = await open(type, key);
+  relay.hold(id);
+  const held = handle.insert().catch(ignore);
+  await once(relay, `commit ${id}`);
+  return { handle, id, held };
+}
+
+const input = {
+  ...Object.fromEntries("sql kept transaction afterOtherAwait kv parallel state manual".split(" ").map((form) => [`five credits with ${form}`, spending("wallet", form)])),
+  "five credits with Drizzle": spending("drizzleWallet", "sql"),
+  async "five credits with requests"(key) {
+    const { handle } = await open("wallet", key);
+    assertFive(await many(async () => (await handle.fetch("/")).json()));
+  },
+  async "five credits with messages of a WebSocket"(key) {
+    const socket = await (await open("wallet", key)).handle.webSocket();
+    if (socket.readyState === 0) await next(socket, "open");
+    const results = [];
+    socket.addEventListener("message", ({ data }) => results.push(JSON.parse(data)));
+    await many(() => socket.send("spend"));
+    while (results.length < CALLS) await delay(20);
+    assertFive(results);
+  },
+  async "an endless loop lets a call run, and is logged"(key) {
+    const handle = client.wallet.getOrCreate([key]);
+    await Promise.all([line((said) => said.includes("`loop`") && said.includes("100 times")), reaches("loop", key).then(() => handle.add()), handle.loop()]);
+  },
+  async "a transaction may await a call to its own actor"(key) {
+    assert.equal(await client.wallet.getOrCreate([key]).callItself(), 0);
+  },
+  async "a call that has timed out in the queue never starts"(key) {
+    const { handle, id } = await openHeld("hasty", key);
+    await assert.rejects(handle.add(), { code: "action_timed_out" });
+    relay.release(id);
+    assert.equal(await handle.read(), 0);
+  },
+  async "calls that wait share one save"(key) {
+    const { handle, id } = await openHeld("wallet", key);
+    const [before, calls] = [relay.commits(id), many(() => handle.add())];
+    await delay(2 * EARLY_MS);
+    relay.release(id);
+    await calls;
+    assert.ok(relay.commits(id) - before <= 2, `${relay.commits(id) - before} commits`);
+  },
+  async "an event waits for its handler's write, and later events for it"(key) {
+    const { handle } = await open("wallet", key);
+    const { events } = await connect(handle);
+    const calls = [];
+    for (const [place, call] of [["transaction", () => handle.holdTransaction()], ["first", () => handle.tell("first", true)], ["second", () => handle.tell("second")]]) {
+      await Promise.all([reaches(place, key), calls.push(call())]);
+    }
+    await delay(EARLY_MS);
+    assert.deepEqual(events, []);
+    letProceed(key);
+    await Promise.all(calls);
+    while (events.length < 2) await delay(20);
+    assert.deepEqual(events.flat(), ["first", "second"]);
+  },
+  async "a kept client cannot write inside BEGIN"(key) {
+    const handle = client.wallet.getOrCreate([key]);
+    assert.match(await handle.beginWithKept(), /^Inside BEGIN.*c\.db\.transaction/);
+    assert.equal(await handle.rows(), 0);
+  },
+};
+
+/** Longer than a write to a socket waits. */
+const PAST_SOCKET_MS = 600;
+
+const querying = (form) => async (key) => {
+  const [{ handle, id }, other] = await Promise.all([open("driving", key), open("driving", `${key}-other`)]);
+  const otherQuery = (name) => Promise.all([reaches("done", other.key), other.handle.query(form, `${key} ${name}`)]);
+  relay.hold(id);
+  const slow = Promise.all([reaches("done", key), handle.query(form, `${key} slow`)]);
+  await once(relay, `commit ${id}`);
+  await Promise.all([otherQuery("beside"), delay(PAST_SOCKET_MS)]);
+  assert.ok(!hasReceived(`${key} slow`), "it has not waited");
+  relay.release(id);
+  await slow;
+  relay.refuseNext(id);
+  await Promise.all([reaches("error", key), void handle.query(form, `${key} refused`).catch(ignore)]);
+  await otherQuery("after");
+  assert.deepEqual(["slow", "beside", "refused", "after"].map((name) => hasReceived(`${key} ${name}`)), [true, true, false, true]);
+};
+
+const FORMS = `pg pool, pg pool callback, pg client, pg client callback, pg query object, postgres, redis, redis multi, redis pool, ioredis,
+  ioredis callback, ioredis multi, ioredis pipeline, ioredis auto pipeline, mysql2 pool, mysql2 callback, mysql2 events, mongodb`.split(/,\s+/);
+
+const drivers = {
+  ...Object.fromEntries(FORMS.map((form) => [`only its own query waits and fails with ${form}`, querying(form)])),
+  async "a query in a callback waits"(key) {
+    const { handle, id } = await open("driving", key);
+    relay.hold(id);
+    const call = handle.nested(key);
+    await delay(PAST_SOCKET_MS);
+    assert.ok(!hasReceived(key));
+    relay.release(id);
+    await call;
+  },
+  async "a write to another socket that leaves early is reported"(key) {
+    const [{ handle, id }, server] = [await open("driving", key), net.createServer()];
+    let count = 0;
+    relay.server.on("request", (request) => request.url.startsWith("/runners/reports") && text(request).then((body) => {
+      for (const failure of JSON.parse(body).failures) if (failure.actor === id && failure.code === "actor.write_before_commit") count += failure.count;
+    }));
+    relay.hold(id);
+    const call = handle.write(await portOf(server));
+    while (count < 2) await delay(50);
+    relay.release(id);
+    await call;
+    assert.equal(count, 2);
+  },
+};
+
+async function refusedCommitRollsBack(key) {
+  for (const form of ["pg", "postgres"]) {
+    const { handle, id } = await open("driving", key + form);
+    relay.refuseNext(id);
+    await Promise.all([reaches("error", key + form), void handle.transact(form).catch(ignore)]);
+  }
+  assert.ok(!(await client.driving.getOrCreate([key]).names()).includes("open"));
+}
+
+const testOne = (name, body) => test(name, () => body(name.replace(/\W+/g, "-")));
+
+async function main() {
+  for (const name of ["ioredis", "mongodb", "mysql2", "pg", "postgres", "redis"]) {
+    fs.symlinkSync(path.resolve(RIVETKIT, "node_modules", name), path.join(folder, "node_modules", name));
+  }
+  await connectRunner(PRELOAD, await startDatabases());
+  // RivetKit 2.3.11 passes on no ray id, so nothing tells a callback there.
+  if (VERSION === "2.3.11") delete input["a transaction may await a call to its own actor"];
+  for (const [name, body] of Object.entries(input)) await testOne(`input: ${name}`, body);
+  await Promise.all(Object.entries(drivers).map(([name, body]) => testOne(`drivers: ${name}`, body)));
+  await testOne("drivers: a refused COMMIT leaves no transaction open", refusedCommitRollsBack);
+}
+
+runTests("test-gate-actors.mjs", main);
