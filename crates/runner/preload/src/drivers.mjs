@@ -65,7 +65,7 @@ function admit(call, kind, refuse = (error) => Promise.reject(error)) {
 function openBatch(handler, ready) {
   /** @type {Batch} */
   const batch = { isOpen: true, hasLaterQuery: false };
-  const closed = Promise.resolve().then(() => ((batch.isOpen = false), batch.hasLaterQuery && beforeQuery(handler)));
+  const closed = Promise.resolve().then(() => ((batch.isOpen = false), batch.hasLaterQuery ? beforeQuery(handler) : undefined));
   batch.failure = Promise.allSettled([ready, closed, batches.get(handler)?.failure]).then((all) => all.find((one) => one.status === "rejected"));
   void batch.failure.then(ignore).then(() => batches.get(handler) === batch && batches.delete(handler));
   batches.set(handler, batch);
