@@ -1,6 +1,6 @@
 // The processes of the shop, as a supervisor and a load balancer see them: starts, stops, crashes and health checks.
 import { readFileSync } from "node:fs";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { sleep, until } from "../lib/checks.mjs";
 import { Gateway } from "../lib/gateway.mjs";
 
@@ -21,9 +21,13 @@ export class Fleet {
 	#version = 1;
 	#release = 1;
 
-	/** New runners get the preload of the program `clinch`. */
-	constructor(cluster, { clinch, isPlain }) {
-		Object.assign(this, { cluster, clinch, isPlain });
+	/** New runners get the preload of the program `clinch`. `runtime` is the program of Node.js, Bun or Deno. */
+	constructor(cluster, { clinch, isPlain, runtime }) {
+		Object.assign(this, { cluster, clinch, isPlain, runtime });
+	}
+
+	get isOnNode() {
+		return basename(this.runtime) === "node";
 	}
 
 	/** The matches of a pattern among the lines that the shop has written for the test. */
@@ -33,7 +37,7 @@ export class Fleet {
 
 	async start(node) {
 		const log = `runner-${this.#starts++}`;
-		const shop = [process.execPath, join(import.meta.dirname, "shop/server.mjs")];
+		const shop = [this.runtime, ...(basename(this.runtime) === "deno" ? ["run", "--allow-all"] : []), join(import.meta.dirname, "shop/server.mjs")];
 		const command = [this.clinch, "runner", "--endpoint", node.gateway.url, ...(this.isPlain ? ["--no-preload"] : []), "--", ...shop];
 		const child = this.cluster.launch(log, command, { ...this.variables, RIVET_ENVOY_VERSION: this.#version, SHOP_RELEASE: this.#release });
 		const runner = { node, log, process: child, requests: new Set(), checks: 0 };
@@ -85,8 +89,8 @@ export class Fleet {
 		await this.cluster.untilRunners(this.runners.length);
 	}
 
-	/** Starts runners with a higher version beside the old ones, and then stops those. */
-	async deploy(release) {
+	/** Starts runners with a higher version beside the old ones, and stops those after `untilAnswered`. */
+	async deploy(release, untilAnswered) {
 		const old = [...this.runners];
 		this.#release = release;
 		this.#version++;
@@ -94,6 +98,7 @@ export class Fleet {
 		await until("the new runners in the list", async () => {
 			return (await this.cluster.gateway.runners()).filter(({ version }) => version === this.#version).length === old.length;
 		});
+		await untilAnswered?.();
 		await Promise.all(old.map((runner) => this.end(runner, "SIGTERM")));
 		await this.untilReady();
 	}

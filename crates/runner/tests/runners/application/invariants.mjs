@@ -55,11 +55,11 @@ export class Invariants {
 		if (call.attempts[0].outcome !== call.expected && !this.#wasStruck(call, pids)) yield ["a call has failed without a fault of its own", `run at ${pids}`];
 	}
 
-	/** Fails with the violations that no earlier check has reported, and with the `error` of the step before. */
-	async check(error) {
+	/** Fails with the violations that no earlier check has reported, also those of the `naive` part, and with the `error` of the step before. */
+	async check(error, naive) {
 		const { fleet, load } = this;
 		const [calls, events] = [load.calls.filter((call) => call.ended), [...load.events]];
-		const count = await this.#facts();
+		const [count, ofNaive = []] = await Promise.all([this.#facts(), naive?.violations()]);
 		const runs = Map.groupBy(fleet.witnessed("(\\S+) runs (\\w+) at (\\d+) since (\\d+)"), ([, id]) => id);
 		const ofCall = (call) => [...this.#violationsOf(call, count, runs.get(call.id) ?? [])].map(([law, what]) => [law, `${what} of ${describe(call)}`]);
 		const found = [
@@ -68,6 +68,7 @@ export class Invariants {
 			...fleet.crashes.map((text) => ["a runner has crashed", text]),
 			...fleet.failedChecks.map((text) => ["/health has failed or stalled", text]),
 			...fleet.witnessed("driver error: (.*)").map(([, text]) => ["a shared client has failed", text]),
+			...ofNaive,
 		].filter((violation) => !this.#reported.has(`${violation}`));
 		for (const violation of found) this.#reported.add(`${violation}`);
 		const lines = Array.from(Map.groupBy(found, ([law]) => law), ([law, all]) => `${law} (${all.length} ×): ${all[0][1].slice(0, 600)}`);

@@ -38,6 +38,8 @@ export class Load {
 		Object.assign(this, { cluster, fleet, random });
 		// Without the preload, RivetKit 3.0.0 hangs an actor for a minute if a schedule becomes due during a save.
 		this.#kinds = USERS.filter(({ path }) => !fleet.isPlain || path !== "action/plan");
+		// OpenTelemetry instruments only the `fetch` of Node.js.
+		if (!fleet.isOnNode) this.#kinds = this.#kinds.map((kind) => ({ ...kind, leaves: kind.leaves?.filter((word) => word !== "traced") ?? [] }));
 	}
 
 	async start(rivetkit) {

@@ -23,8 +23,8 @@ const releaseOf = ({ gateway }, type) => gateway.call(type, type, "release");
 const send = ({ gateway }, queue, body) => gateway.must("POST", gateway.path("inbox", "inbox", `queue/${queue}`), { body });
 
 /** Deploys release 2, and gives it work that release 1 does not know. */
-export async function deploy({ cluster, fleet }) {
-	await fleet.deploy(2);
+export async function deploy({ cluster, fleet, visitors }) {
+	await fleet.deploy(2, await visitors?.beginLongWork());
 	await cluster.gateway.call("reminder", "reminder", "remind");
 	await send(cluster, "coupons", "coupon");
 	for (const type of ["signup", "referral"]) {
@@ -34,8 +34,8 @@ export async function deploy({ cluster, fleet }) {
 }
 
 /** That work becomes due under release 1, whose actors wake and sleep several times. */
-export async function rollBack({ cluster, services, fleet }) {
-	await fleet.deploy(1);
+export async function rollBack({ cluster, services, fleet, visitors }) {
+	await fleet.deploy(1, await visitors?.beginLongWork());
 	await services.redis.set("campaign", "open");
 	await send(cluster, "letters", "letter");
 	const cycle = async (type) => {
@@ -81,4 +81,15 @@ export async function replaceNodes({ cluster, fleet, load }, clinch) {
 		await fleet.untilReady();
 		node.isOutOfRotation = false;
 	}
+}
+
+/** Restarts all nodes as they are. nginx is not told. */
+export async function rollingRestart(t) {
+	const untilAnswered = await t.visitors.beginLongWork();
+	const restart = { began: Date.now() };
+	t.restarts.push(restart);
+	await replaceNodes(t, t.cluster.clinch);
+	restart.ended = Date.now();
+	await Promise.all([untilAnswered(), t.naive.untilConnected()]);
+	return `${t.visitors.pages.length} pages`;
 }

@@ -5,4 +5,5 @@ const name = `rivetkit-${process.env.SHOP_RIVETKIT}`;
 export const { UserError, actor, queue, setup } = await import(name);
 export const { createClient } = await import(`${name}/client`);
 export const { db } = await import(`${name}/db/drizzle`);
+export const { db: rawDb } = await import(`${name}/db`);
 export const { Loop, workflow } = await import(`${name}/workflow`);

@@ -4,10 +4,11 @@ import { Hono } from "hono";
 import * as actors from "./actors.mjs";
 import campaign from "./campaign.mjs";
 import { pingAll } from "./clients.mjs";
+import * as naive from "./naive.mjs";
 import { createClient, setup } from "./rivetkit.mjs";
 import { inSpan, witness } from "./telemetry.mjs";
 
-setup({ use: { ...actors, ...campaign } }).start();
+setup({ use: { ...actors, ...campaign, ...naive } }).start();
 const client = createClient();
 
 const app = new Hono();
