@@ -47,7 +47,8 @@ export async function record(driver, text) {
 	try {
 		await WRITERS[driver](text);
 	} catch (error) {
-		report(driver)(error);
+		// The query of an actor that cannot commit fails, and leaves the client whole.
+		if (!/^The output of actor \w+ is dropped/.test(error.message)) report(driver)(error);
 		throw error;
 	}
 }
