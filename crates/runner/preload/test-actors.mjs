@@ -15,6 +15,7 @@ import { db as drizzle } from "rivetkit/db/drizzle";
 import { workflow } from "rivetkit/workflow";
 import { perform } from "./test-programs.mjs";
 import { ruleActors } from "./test-rule-actors.mjs";
+import { workActors } from "./test-work-actors.mjs";
 
 const at = (c, place) => console.log(`at ${place} ${c.key[0]}`);
 const outside = (c) => fetch(`${process.env.RIVET_ENDPOINT}/outside/${c.key[0]}`);
@@ -619,6 +620,7 @@ setup({
     ...ruleActors,
     keeping,
     keepingSteps,
+    ...workActors,
     table,
     interpreter,
     probe,

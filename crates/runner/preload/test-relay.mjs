@@ -17,6 +17,8 @@ export class Relay extends EventEmitter {
   #counts = new Map();
   /** The actors whose node does not promise to run each call only once, as up to release 0.1.2. */
   withOlderNode = new Set();
+  /** The actors whose failed work is refused, as by an older node. */
+  withoutList = new Set();
 
   /**
    * @param {any} WebSocket The package `ws`.
@@ -86,6 +88,12 @@ export class Relay extends EventEmitter {
       return void this.emit(`outside ${name}`, body.then((content) => query + content));
     }
     const options = { host: "127.0.0.1", port: this.gatewayPort, path, method, headers };
+    if (path.startsWith("/runners/failed-work")) {
+      return void text(request).then((body) => {
+        if (this.withoutList.has(JSON.parse(body).actor)) return response.writeHead(404).end();
+        return http.request(options, (answer) => answer.pipe(response.writeHead(answer.statusCode))).on("error", () => response.destroy()).end(body);
+      }, () => response.destroy());
+    }
     const upstream = http.request(options, (answer) => {
       answer.pipe(response.writeHead(answer.statusCode, answer.headers));
     });

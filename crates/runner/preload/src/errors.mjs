@@ -12,6 +12,8 @@ const STACK_MAX = 8192;
 const CAUSES_MAX = 16;
 /** The most characters of the causes in a report, and of their stacks. */
 const REPORTED_MAX = 4000;
+/** The codes of the preload's own errors. They have the group of a `UserError`, but are no decision of the program. */
+const ownCodes = new Set();
 
 /**
  * Logs and reports an exception that no caller is told of.
@@ -46,6 +48,24 @@ export function noteException(handler, { ctx, args, output }, thrown) {
   }
 }
 
+/**
+ * What decides the fate of work whose handler has thrown.
+ * @param {Native} thrown As for `noteException`.
+ */
+export function describe(thrown) {
+  let [group, code, message] = ["rivetkit", "internal_error", String(thrown?.message)];
+  try {
+    ({ group, code, message } = JSON.parse(message.slice(ERROR_PREFIX.length)));
+    const causes = [];
+    for (let error = thrown.cause; error && causes.length < CAUSES_MAX; error = error.cause) causes.push(`${error}`);
+    message = causes.join("; caused by: ") || message;
+  } catch {
+    // It has a form that is not known here.
+  }
+  const isAbort = (group === "actor" && code === "aborted") || thrown?.cause?.name === "AbortError";
+  return { code: `${group}.${code}`, cause: cut(String(message), REPORTED_MAX), isAbort, isRefusal: group === "user" && !ownCodes.has(code) };
+}
+
 /** @type {(text: string, max: number) => string} */
 const cut = (text, max) => (text.length > max ? `${text.slice(0, max / 2)} … ${text.slice(-max / 2)}` : text);
 
@@ -70,5 +90,6 @@ function logException(action, ctx, stacks) {
  * @param {string} message
  */
 export function errorForCaller(code, message) {
+  ownCodes.add(code);
   return new Error(ERROR_PREFIX + JSON.stringify({ group: "user", code, message, public: true }));
 }

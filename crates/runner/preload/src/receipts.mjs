@@ -1,15 +1,20 @@
 // Runs a schedule or a queue message again if its runner dies before the effect is saved.
 //
-// RivetKit deletes a due schedule or a received queue message, commits, and then hands it to the
-// actor. A trigger copies the row in that same commit. The copy is a receipt: it is deleted when
+// RivetKit deletes or advances a due schedule, or deletes a received message, commits, and then hands it
+// to the actor. A trigger copies the row in that same commit. The copy is a receipt: it is deleted when
 // the effect is saved, and a start puts back what is left. Triggers are temporary, and receipts are
 // rows of RivetKit's own table of settings, so the schema stays as it is.
 
 import { setTimeout as delay } from "node:timers/promises";
+import { Attempt } from "./attempts.mjs";
+import { describe } from "./errors.mjs";
 import { Handler, handlers } from "./handler.mjs";
 import { laps } from "./loops.mjs";
-import { MESSAGE, SCHEDULE, SQL } from "./own-sql.mjs";
+import { FAILED, FIRING, MESSAGE, SCHEDULE, SECRET, SQL, TRIES } from "./own-sql.mjs";
+import { commit } from "./own-writes.mjs";
 import { GATE, adopt, gateOf } from "./ownership.mjs";
+import { restartRun } from "./restarts.mjs";
+import { keepWork } from "./retries.mjs";
 import { features } from "./versions.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
@@ -28,10 +33,16 @@ let isShuttingDown = false;
  * Puts back what the last generation took and did not finish. Without that, nothing is committed.
  * @param {Gate} gate
  */
-export function restoreReceipts({ actions, database }) {
-  const schedules = [SQL.restoreSchedules, SQL.forgetSchedules, ...SQL.resumeSchedules(actions), SQL.keepSchedules, ...SQL.postponeSchedules(actions)];
-  const messages = features.queues ? [SQL.restoreMessages, SQL.forgetMessages] : [];
-  return database.runOwn(() => database.native().executeBatch([...schedules, ...messages].map((sql) => ({ sql }))));
+export async function restoreReceipts(gate) {
+  const schedules = [SQL.restoreSchedules, SQL.restoreFirings, SQL.forgetSchedules, SQL.forgetDummySchedule, ...SQL.resumeSchedules(gate.actions)];
+  const triggers = [SQL.keepSchedules, SQL.keepFirings, SQL.forgetDeletedFirings, ...SQL.postponeSchedules(gate.actions)];
+  const messages = features.queues ? [SQL.restoreMessages, SQL.forgetMessages, SQL.forgetDummyMessage, SQL.forgetOldTries] : [];
+  const results = await commit(gate, [...schedules, ...triggers, ...messages, SQL.loadWork].map((sql) => [sql]));
+  for (const [key, value] of results.at(-1).rows) {
+    if (key === SECRET) gate.secret = value;
+    else if (key === FAILED) gate.hasUnlisted = true;
+    else gate.tries.set(key.slice(TRIES.length), JSON.parse(value));
+  }
 }
 
 /**
@@ -39,7 +50,7 @@ export function restoreReceipts({ actions, database }) {
  * @param {string[]} receipts
  */
 function forget(gate, receipts) {
-  gate.forgotten.push(...receipts);
+  gate.forgotten.push(...receipts, ...receipts.filter((receipt) => gate.tries.delete(receipt)).map((receipt) => TRIES + receipt));
   // Those that come during one commit share the next.
   const begin = () => {
     gate.nextForget = undefined;
@@ -92,13 +103,32 @@ function isForcedToStop(handler) {
 }
 
 /**
- * Settles the work of a handler that has ended. If it has thrown during a forced stop, the next generation does that work.
+ * Settles the work of a handler that has ended. If it has thrown, that work is kept. During a forced stop, the next generation does it.
  * @param {Handler} handler
- * @param {boolean} hasThrown
+ * @param {{ thrown: unknown }} [failure]
  */
-export async function settleHandler(handler, hasThrown) {
+export async function settleHandler(handler, failure) {
+  const { gate } = handler;
   const receipts = [...handler.receipts.splice(0), ...takeMessageReceipts(handler)];
-  if (!hasThrown || !isForcedToStop(handler)) await settle(handler.gate, receipts);
+  if (failure && isForcedToStop(handler)) return;
+  if (!failure || gate.phase !== "running" || gate.failure || handler.kind === "start" || (gate.isWorkflow && handler.isLasting)) return settle(gate, receipts);
+  const work = [...receipts, ...(handler.uncompleted ?? [])].filter((receipt) => [SCHEDULE, FIRING, MESSAGE].some((kind) => receipt.startsWith(kind)));
+  // What an ordinary sleep has aborted would be aborted again after each wake.
+  if (isAborted(gate) && (work.length === 0 || describe(failure.thrown).isAbort)) return settle(gate, receipts);
+  const kept = keepAndRestart(handler, work, failure.thrown).catch((error) => gate.ctx && gate.report(error));
+  await Promise.all([withReceipts(gate, kept), settle(gate, receipts.filter((receipt) => !work.includes(receipt)))]);
+}
+
+/**
+ * @param {Handler} handler One that has thrown.
+ * @param {string[]} receipts
+ * @param {unknown} thrown
+ */
+async function keepAndRestart(handler, receipts, thrown) {
+  const restarts = handler.isLasting && (receipts.length > 0 || !describe(thrown).isRefusal);
+  if (restarts) handler.isReplaced = handler.wasWaiting = true;
+  const messageMs = receipts.length > 0 ? await keepWork(handler, receipts, thrown) : undefined;
+  if (restarts) await restartRun(handler, messageMs, () => isAborted(handler.gate));
 }
 
 /**
@@ -136,6 +166,8 @@ function handlerOf(gate) {
  */
 async function asWaiter({ [GATE]: gate }, options, wait) {
   const handler = handlerOf(gate);
+  // The next `run` has its own loops, so one that is left of this one goes no further.
+  if (handler.isReplaced) return settle(gate, takeMessageReceipts(handler, ({ lap }) => !lap?.isOpen)).then(() => new Promise(() => {}));
   let isStopped;
   gate.waiters.push(handler);
   try {
@@ -174,9 +206,12 @@ async function receive(handler, { names, timeoutMs, completable }, take) {
     handler.runningReceives--;
   }
   const messages = [result].flat().map((message) => adopt(message, gate));
-  if (completable || messages.length === 0) return result;
+  if (messages.length === 0) return result;
+  if (!handler.fire && !handler.messages?.size && !handler.uncompleted?.size) handler.attempt = new Attempt(handler);
+  if (completable && handler.isLasting && handler.isRunning && !gate.isWorkflow) for (const message of messages) (handler.uncompleted ??= new Set()).add(MESSAGE + message.id());
+  if (completable) return result;
   // For a timer or a listener, nothing says when its work is done.
-  if (!handler.isRunning) await discard(gate, messages.map((message) => MESSAGE + message.id()));
+  if (!handler.isRunning && !handler.isReplaced) await discard(gate, messages.map((message) => MESSAGE + message.id()));
   else for (const message of messages) (handler.messages ??= new Map()).set(MESSAGE + message.id(), { name: message.name(), isOfLoop: handler.hasLoops, lap });
   return result;
 }
@@ -236,12 +271,13 @@ function takeMessageReceipts({ messages }, isFinished = () => true) {
  * @param {() => Promise<unknown>} complete
  */
 function completeMessage(gate, id, complete) {
+  for (const handler of gate.handlers) handler.uncompleted?.delete(MESSAGE + id);
   const isUndone = gate.database.watchUndo();
   const remove = async () => {
     if (isUndone()) gate.fail("it has completed a queue message inside an SQL transaction that was rolled back. Use c.db.transaction()");
     if (gate.failure) throw gate.failure;
     const result = await gate.database.runOwn(complete);
-    if (gate.mayKeepMessages) await forget(gate, [MESSAGE + id]);
+    if (gate.mayKeepMessages || gate.tries.has(MESSAGE + id)) await forget(gate, [MESSAGE + id]);
     return result;
   };
   return gate.hold(() => gate.track(remove()));

@@ -15,6 +15,8 @@ const COUNTER = /(?<![\w$])(total_)?changes\s*\(\s*\)/gi;
 /** With these settings, RivetKit 2.3.19 answers before it commits, or cannot open its database again. */
 const NO_SYNC = /^(PRAGMA\s+(?:main\s*\.\s*)?synchronous\s*[=(]\s*['"]?)(?:0+|off|no|false)\b/i;
 const WRITE_AHEAD = /^(PRAGMA\s+(?:main\s*\.\s*)?journal_mode\s*[=(]\s*['"]?)wal\b/i;
+/** A change of these drops the temporary triggers that make receipts. SQLite ignores a pragma that it does not know. */
+const TEMP_STORE = /^(PRAGMA\s+(?:\S+?\s*\.\s*)?['"`[]?)(temp_store(?:_directory)?['"`\]]?\s*[=(])/i;
 
 /**
  * A text with spaces in place of all that is not code.
@@ -28,7 +30,7 @@ function codeOf(text) {
 function withSafeSettings(text) {
   if (!/PRAGMA/i.test(text)) return text;
   for (const { index } of [...codeOf(text).matchAll(/\bPRAGMA\b/gi)].reverse()) {
-    text = text.slice(0, index) + text.slice(index).replace(NO_SYNC, "$1NORMAL").replace(WRITE_AHEAD, "$1DELETE");
+    text = text.slice(0, index) + text.slice(index).replace(NO_SYNC, "$1NORMAL").replace(WRITE_AHEAD, "$1DELETE").replace(TEMP_STORE, "$1ignored_$2");
   }
   return text;
 }
@@ -68,7 +70,5 @@ export class Script {
     this.hidesChanges = this.setsChanges && (!reportsChanges || /\bOR\s+FAIL\b/i.test(code));
     this.rollsBack = /(^|;)\s*ROLLBACK\b/i.test(code);
     this.setsQueryOnly = /\bPRAGMA\s[^;]*\bquery_only/i.test(code);
-    /** Whether it may drop the temporary triggers that make receipts. */
-    this.dropsTriggers = /\bPRAGMA\s[^;]*\btemp_store/i.test(code);
   }
 }

@@ -4,6 +4,7 @@
 // The other waits have a time limit, promise nothing and fail nothing.
 
 import { setImmediate as nextTurn } from "node:timers/promises";
+import { noteChange } from "./attempts.mjs";
 import { handlers } from "./handler.mjs";
 import { reportFailure } from "./reports.mjs";
 /** @import { Gate } from "./gate.mjs" */
@@ -36,6 +37,7 @@ export function noteUse(gate) {
 /** @returns {Promise<unknown> | undefined} What a request of the running code must wait for, if anything. */
 export function beforeRequest(callsActor = false, bytes = 0) {
   const handler = handlers.getStore();
+  if (callsActor) noteChange();
   const waits = handler ? [ownWait(handler, callsActor, bytes), otherWait(handler)] : [];
   if (activeGates.size > (handler && activeGates.has(handler.gate) ? 1 : 0)) waits.push((nextRound ??= handlers.run(undefined, runRound)));
   return waits.some(Boolean) ? Promise.all(waits) : undefined;
@@ -49,6 +51,7 @@ export function beforeQuery(handler) {
 
 /** The same for a write to a socket. It never rejects, because the socket may carry the bytes of others. */
 export function beforeWrite() {
+  noteChange();
   const handler = handlers.getStore();
   if (handler && !handler.isDetached && (handler.gate.failure || SOCKET_LIMIT.late.has(handler.gate))) noteEarlyWrites(handler.gate, 1);
   const waits = [handler?.gate, handler?.otherGate].map((gate) => gate && limitedWait(gate, SOCKET_LIMIT));

@@ -17,7 +17,7 @@ export const SCHEDULE_WRITES = "after at cancel cronDelete cronEvery cronSet";
 /** The classes and methods of the native module that the preload calls or wraps. */
 const NEEDS = {
   ActorContext: `actorId beginStateTransaction broadcast clearRuntimeState conns destroy
-    requestSave requestSaveAndWait runtimeState saveState saveStateAndWorkflowBatch schedule sleep
+    requestSave requestSaveAndWait restartRunHandler runtimeState saveState saveStateAndWorkflowBatch schedule sleep
     sql state waitUntil`,
   ConnHandle: "disconnect isHibernatable send setState",
   CoreRegistry: "handleServerlessRequest register serve serveListener shutdown",

@@ -6,7 +6,7 @@
 
 /** @typedef {(self: Native, call: () => any, args: any[]) => any} Wrapper */
 
-/** @type {Record<string, Method>} Methods of `ActorContext` without our wrappers. */
+/** @type {Record<string, Method>} Methods of the native module without our wrappers. */
 export const unwrapped = {};
 
 /**

@@ -1,0 +1,104 @@
+// The actors of test-work.mjs. A job says what each attempt does, and how many attempts throw.
+
+import { once } from "node:events";
+import http from "node:http";
+import net from "node:net";
+import { setTimeout as delay } from "node:timers/promises";
+import { actor, queue, UserError } from "rivetkit";
+import { db } from "rivetkit/db";
+
+const { RIVET_ENDPOINT, TO_BE_KILLED } = process.env;
+/** By key, what has happened in this process. It is no change of an actor. */
+const logs = new Map();
+const logOf = (c) => logs.get(c.key[0]) ?? logs.set(c.key[0], []).get(c.key[0]);
+const post = (path) => once(http.request(RIVET_ENDPOINT + path, { method: "POST" }).end(), "response").then(([response]) => once(response.resume(), "end"));
+
+const effects = {
+  nothing() {},
+  reads: (c) => Promise.all([c.state.count, c.kv.get("a"), c.db.execute("SELECT 1"), fetch(`${RIVET_ENDPOINT}/outside/read`)]),
+  "refused fetch": () => fetch(`${RIVET_ENDPOINT}/missing`, { method: "POST" }),
+  "refused request": () => post("/missing"),
+  "a wait beside the change of another call": () => delay(700),
+  state: (c) => c.state.count++,
+  "kept reference": (c) => c.vars.kept.count++,
+  kv: (c) => c.kv.put("a", "b"),
+  sql: (c) => c.db.execute("INSERT INTO items VALUES (1)"),
+  transaction: (c) => c.db.transaction((tx) => tx.execute("INSERT INTO items VALUES (1)")),
+  schedule: (c) => c.schedule.after(600_000, "read"),
+  message: (c) => c.queue.send("others", 1),
+  call: (c) => c.client().callee.getOrCreate(c.key).read(),
+  fetch: () => fetch(`${RIVET_ENDPOINT}/outside/post`, { method: "POST" }),
+  "unanswered fetch": () => void fetch(`${RIVET_ENDPOINT}/outside/post`, { method: "POST" }),
+  request: () => post("/outside/post"),
+  socket: () => once(net.connect(new URL(RIVET_ENDPOINT).port, "127.0.0.1").end("GET /outside/socket HTTP/1.0\r\n\r\n").resume(), "close"),
+  successor: (c, job) => c.schedule.after(100, "work", job),
+  refusal() {
+    throw new UserError("no");
+  },
+  async kill(c) {
+    console.log(`at kill ${c.key[0]}`);
+    if (TO_BE_KILLED) await delay(600_000);
+  },
+};
+
+async function work(c, job, fire) {
+  const { name = "job", effect = "nothing", failures = 0 } = job;
+  const log = logOf(c);
+  log.push({ name, at: Date.now(), fire: fire && `${fire.kind} ${fire.id} ${fire.scheduledAt}`, due: fire && `${fire.scheduledAt}` });
+  const count = log.filter((one) => one.name === name).length;
+  if (count > 1) console.log(`at retry ${c.key[0]}`);
+  const fails = count <= failures;
+  if (fails || effect === "kill") await effects[effect](c, job);
+  if (fails) throw new Error(`${name} has failed`);
+}
+
+const worker = (more) => actor({
+  state: { count: 0 },
+  createVars: () => ({}),
+  db: db({ onMigrate: (sql) => sql.execute("CREATE TABLE IF NOT EXISTS items (n)") }),
+  queues: { jobs: queue(), others: queue() },
+  actions: {
+    work,
+    read: (c) => c.state.count,
+    add: (c) => void c.state.count++,
+    keep: (c) => void (c.state.kept = c.vars.kept = { count: 0 }),
+    log: (c) => JSON.stringify(logOf(c)),
+    plan: (c, job, bytes = 0) => c.schedule.after(0, "work", { ...job, padding: "x".repeat(bytes) }),
+    repeat: (c, interval, job) => c.cron.every({ name: "tick", interval, action: "work", args: [job] }),
+    stop: (c) => c.cron.delete("tick"),
+    untilNext: async (c) => (await c.cron.get("tick")).nextRunAt - logOf(c)[0].due,
+    sql: (c, text) => c.db.execute(text),
+    nap: (c) => c.sleep(),
+    leftovers: async (c) => (await c.db.execute("SELECT key FROM _rivet_meta WHERE key GLOB 'clinch.*' AND key NOT IN ('clinch.call', 'clinch.secret')")).map(({ key }) => key),
+  },
+  ...more,
+});
+
+async function loop(c, name, completable) {
+  for await (const message of c.queue.iter({ names: [name], completable })) {
+    await work(c, message.body);
+    if (completable) await message.complete();
+  }
+}
+
+export const workActors = {
+  planner: worker(),
+  looping: worker({ run: (c) => loop(c, "jobs", false) }),
+  careful: worker({ run: (c) => loop(c, "jobs", true), options: { maxQueueSize: 2 } }),
+  twoLoops: worker({ run: (c) => Promise.all([loop(c, "jobs", false), loop(c, "others", false)]) }),
+  batching: worker({
+    async run(c) {
+      await c.queue.next({ names: ["others"] });
+      for (const { body } of await c.queue.nextBatch({ names: ["jobs"], count: 2 })) await work(c, body);
+    },
+  }),
+  stumbling: worker({ run: (c) => work(c, { name: "run", effect: c.key[0].endsWith("UserError") ? "refusal" : "state", failures: 1 }) }),
+  private: worker({
+    run: (c) => loop(c, "jobs", false),
+    onBeforeConnect(_, params) {
+      if (params !== "password") throw new UserError("who are you?");
+    },
+    createConnState: (_, params) => ({ length: params.length }),
+    onConnect: (_, conn) => void conn.state.length.toString(),
+  }),
+};

@@ -1,0 +1,183 @@
+// The cases of test.mjs about schedules and messages whose handler throws, and about their place among the failed sends.
+
+import assert from "node:assert/strict";
+import { setTimeout as delay } from "node:timers/promises";
+import { open, reaches } from "./test-clients.mjs";
+import { PORT, client, line, relay } from "./test-harness.mjs";
+
+/** Longer than the delay of the first retry. */
+const NO_RETRY_MS = 2500;
+
+async function until(read, check) {
+  for (;; await delay(200)) {
+    const value = await read();
+    if (check(value)) return value;
+  }
+}
+
+/** The attempts of an actor, once it has had so many. */
+const attempts = (handle, count = 0) => until(async () => JSON.parse(await handle.log()), (log) => log.length >= count);
+const names = async (handle, count) => (await attempts(handle, count)).map(({ name }) => name).join(" ");
+const tidied = (handle) => until(() => handle.leftovers(), (keys) => keys.length === 0);
+
+async function sends(id, change) {
+  const response = await fetch(`http://127.0.0.1:${PORT}/cluster/sends${change ? `/${change}` : ""}?from=${id}`, { method: change ? "POST" : "GET" });
+  assert.equal(response.status, 200);
+  return (await response.json()).sends;
+}
+const listed = (id, count = 1) => until(() => sends(id), (all) => all.length >= count);
+
+const isRetried = (effect) => async (key) => {
+  const { handle, id } = await open("planner", key);
+  await handle.plan({ effect, failures: 1 });
+  await attempts(handle, 1);
+  await handle.add();
+  const [first, second] = await attempts(handle, 2);
+  assert.equal(second.fire, first.fire);
+  assert.ok(second.at - first.at >= 2000);
+  await tidied(handle);
+  assert.deepEqual(await sends(id), []);
+};
+
+const isListed = (effect) => async (key) => {
+  const { handle, id } = await open("planner", key);
+  await handle.keep();
+  await handle.plan({ effect, failures: 1 });
+  const [{ action, status, message }] = await listed(id);
+  assert.deepEqual([action, status, message], ["work", "failed", "it was a schedule, and attempt 1 had changed something: Error: job has failed"]);
+  await tidied(handle);
+  assert.equal(await names(handle), "job");
+};
+
+const CHANGES = ["state", "kept reference", "kv", "sql", "transaction", "schedule", "message", "call", "fetch", "unanswered fetch", "request", "socket"];
+const NO_CHANGES = ["reads", "refused fetch", "refused request", "a wait beside the change of another call"];
+
+const keepsItsPlace = (type) => async (key) => {
+  const { handle } = await open(type, key);
+  await handle.send("jobs", { name: "a", failures: 1 });
+  await handle.send("jobs", { name: "b" });
+  assert.equal(await names(handle, 3), "a a b");
+  await tidied(handle);
+};
+
+const isSetAside = (type) => async (key) => {
+  const { handle, id } = await open(type, key);
+  // More than the queue of `careful` holds.
+  for (const [count, name] of ["a", "b", "c"].entries()) {
+    await handle.send("jobs", { name, effect: "state", failures: 1 });
+    assert.equal((await listed(id, count + 1))[0].action, "push:jobs");
+  }
+  await handle.send("jobs", { name: "d", effect: "refusal", failures: 1 });
+  await handle.send("jobs", { name: "e" });
+  assert.equal(await names(handle, 5), "a b c d e");
+  assert.equal((await sends(id, "drop")).length, 3);
+  await tidied(handle);
+};
+
+export const work = {
+  ...Object.fromEntries(NO_CHANGES.map((effect) => [`a schedule is retried after: ${effect}`, isRetried(effect)])),
+  ...Object.fromEntries(CHANGES.map((effect) => [`a schedule is listed after: ${effect}`, isListed(effect)])),
+  "a message keeps its place": keepsItsPlace("looping"),
+  "a completable message keeps its place": keepsItsPlace("careful"),
+  "a message is set aside": isSetAside("looping"),
+  "a completable message is set aside": isSetAside("careful"),
+  async "a schedule is done after a UserError"(key) {
+    const { handle, id } = await open("planner", key);
+    await handle.plan({ effect: "refusal", failures: 1 });
+    await delay(NO_RETRY_MS);
+    assert.deepEqual([await names(handle, 1), await sends(id), await handle.leftovers()], ["job", [], []]);
+  },
+  async "a UserError ends none of several messages"(key) {
+    const { handle, id } = await open("batching", key);
+    for (const [name, job] of [["jobs", { effect: "refusal", failures: 1 }], ["jobs", {}], ["others", {}]]) await handle.send(name, job);
+    await listed(id, 3);
+  },
+  async "a retry wakes its actor"(key) {
+    await Promise.all([["planner", "plan"], ["looping", "send", "jobs"]].map(async ([type, method, ...args]) => {
+      const { handle } = await open(type, `${key}-${type}`);
+      const retried = reaches("retry", `${key}-${type}`);
+      await handle[method](...args, { failures: 1 });
+      await attempts(handle, 1);
+      await delay(500);
+      await Promise.all([retried, handle.nap()]);
+    }));
+  },
+  async "a tick that schedules its successor has one record"(key) {
+    const { handle, id } = await open("planner", key);
+    await handle.plan({ effect: "successor", failures: 3 });
+    await attempts(handle, 4);
+    await tidied(handle);
+    assert.deepEqual([await names(handle), (await sends(id)).length], ["job job job job", 1]);
+  },
+  async "a recurring schedule is retried, and keeps its pace"(key) {
+    const { handle } = await open("planner", key);
+    await handle.repeat(7000, { failures: 1 });
+    const [first, second] = await attempts(handle, 2);
+    assert.equal(second.fire, first.fire);
+    await tidied(handle);
+    assert.ok(Math.abs((await handle.untilNext()) - 7000) < 1000);
+    await handle.stop();
+  },
+  async "a loop that is left of a run ends"(key) {
+    const { handle } = await open("twoLoops", key);
+    await handle.send("jobs", { name: "a", failures: 1 });
+    await attempts(handle, 2);
+    await handle.send("others", { name: "b" });
+    await handle.send("others", { name: "c" });
+    assert.equal(await names(handle, 4), "a a b c");
+    await tidied(handle);
+  },
+  async "a change of temp_store drops no trigger, and no large sort needs it"(key) {
+    const { handle } = await open("planner", key);
+    const triggers = () => handle.sql("SELECT name FROM temp.sqlite_schema");
+    const before = await triggers();
+    for (const text of ["PRAGMA temp_store = MEMORY", 'pragma main."temp_store"(1)']) await handle.sql(text);
+    assert.deepEqual(await triggers(), before);
+    const rows = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 300) SELECT DISTINCT randomblob(100000) AS b FROM n ORDER BY b";
+    assert.deepEqual(await handle.sql(`SELECT count(b) AS n FROM (${rows})`), [{ n: 300 }]);
+  },
+  async "run starts again"(key) {
+    assert.equal(await names((await open("stumbling", key)).handle, 2), "run run");
+  },
+  async "run does not start again after a UserError"(key) {
+    const { handle } = await open("stumbling", key);
+    await delay(NO_RETRY_MS);
+    assert.equal(await names(handle), "run");
+  },
+  async "an operator's retry passes the hooks of connections, and a client's does not"(key) {
+    const handle = client.private.getOrCreate([key], { params: "password" });
+    const id = await handle.resolve();
+    await handle.plan({ name: "a", effect: "state", failures: 1 });
+    await handle.send("jobs", { name: "b", effect: "state", failures: 1 });
+    await handle.plan({ name: "c", effect: "state", failures: 1 }, 29_000);
+    await handle.plan({ name: "d", effect: "state", failures: 1 }, 200_000);
+    await listed(id, 4);
+    await assert.rejects(handle.action({ name: "clinch.retry", args: ["work", "", '{"name":"jobs","data":"f6"}'] }), { code: "not_a_retry" });
+    await assert.rejects(client.private.getOrCreate([key]).action({ name: "clinch.retry", args: [] }), { message: "who are you?" });
+    assert.equal((await sends(id, "retry")).length, 4);
+    const log = (await attempts(handle, 8)).map(({ name, fire }) => `${name} ${fire}`);
+    assert.deepEqual(log.slice(4).sort(), log.slice(0, 4).sort());
+    await tidied(handle);
+    await until(() => sends(id), (all) => all.length === 0);
+  },
+  async "failed work stays in its actor until a node takes it"(key) {
+    const { handle, id } = await open("planner", key);
+    relay.withoutList.add(id);
+    await Promise.all([line((said) => said.includes(id) && said.includes("not listed yet")), handle.plan({ effect: "state", failures: 1 })]);
+    relay.withoutList.delete(id);
+    await handle.nap();
+    await until(() => handle.read().then(() => sends(id)), (all) => all.length === 1);
+  },
+};
+
+export const workKills = {
+  async "running recurring schedule"(key) {
+    const { handle } = await open("planner", key);
+    await Promise.all([reaches("kill", key), handle.repeat(5000, { effect: "kill" })]);
+    const [first] = await attempts(handle, 1);
+    return async () => {
+      assert.equal((await attempts(handle, 1))[0].fire, first.fire);
+      await handle.stop();
+    };
+  },
+};
