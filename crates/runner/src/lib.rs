@@ -16,6 +16,7 @@
 //! - `socket`: a runner at its node;
 //! - `callers`: the side of the gateway, which finds or starts the actor;
 //! - `calls`: running, ended and failed calls, for operators;
+//! - `failed_work`: schedules and messages that have failed for good;
 //! - `keyed`: calls with an idempotency key;
 //! - `serverless`: runners that connect when they are asked to;
 //! - `sql`: SQLite on the pages of an actor, for runners that have none and for operators;
@@ -28,6 +29,7 @@ mod callers;
 mod calls;
 mod directory;
 mod eviction;
+mod failed_work;
 mod inspect;
 mod keyed;
 mod pools;

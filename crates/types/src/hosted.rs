@@ -13,6 +13,10 @@ pub const POOLS: &str = "@@pools";
 /// The action that passes a call on to a hosted actor.
 pub const CALL: &str = "@call";
 
+/// The action that the preload adds to each actor. It puts failed work back. Its arguments are three texts of a
+/// [`FailedWork`](crate::sends::FailedWork): the action, the secret and the work.
+pub const RETRY: &str = "clinch.retry";
+
 const ARRAY: u8 = 0x80;
 // Both with a length of 32 bits.
 const TEXT: u8 = 0x7a;

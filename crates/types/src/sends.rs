@@ -108,6 +108,33 @@ pub struct SendsQuery {
     pub change: Option<SendsChange>,
     /// The [`SendsPage::cursor`] of the previous page.
     pub cursor: Option<String>,
+    /// Adds this to the failed sends instead. The page is empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep: Option<FailedWork>,
+}
+
+/// A schedule or a message that has failed in a TypeScript actor. It is the body of `POST /runners/failed-work`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedWork {
+    /// The actor.
+    pub actor: ActorId,
+    /// The namespace for which the runner has a token. The gateway sets it.
+    #[serde(default)]
+    pub namespace: String,
+    /// A text that the preload has drawn for this failure.
+    pub id: String,
+    /// Names work that repeats. Only its last failure is kept.
+    pub series: Option<String>,
+    /// As [`UndeliveredSend::action`].
+    pub action: String,
+    /// The error, as `group.code`.
+    pub code: String,
+    /// Its message, which also says whether the attempt has changed something.
+    pub message: String,
+    /// What shows the preload that a retry comes from a node.
+    pub secret: String,
+    /// What the preload needs to put the work back.
+    pub work: String,
 }
 
 /// The sends that were listed or changed. A page may be empty although others follow.

@@ -164,6 +164,7 @@ fn of_runners() -> Vec<Route> {
         at_once("GET /pools/{pool}/nodes", runners::of_pool).open_to(SecretInNamespace),
         row!("POST /runners/{key}/drain", runners::drain).open_to(SecretInNamespace).without_permit(),
         at_once("POST /runners/reports", runners::report).open_to(SecretInNamespace).body_max(ACTION_MAX).audit(IfRefused),
+        row!("POST /runners/failed-work", runners::keep_failed).open_to(SecretInNamespace).body_max(ACTION_MAX).audit(IfRefused).lenient(),
         at_once("GET /datacenters", pools::datacenters).open_to(SecretInNamespace),
         row!("GET /pools", pools::list).open_to(SecretInNamespace),
         row!("GET /pools/{pool?}", pools::show).open_to(SecretInNamespace),

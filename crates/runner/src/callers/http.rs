@@ -224,6 +224,7 @@ impl Runners {
         timeout: Duration,
     ) -> Result<Answer, CallError> {
         let mut request = (self.codec.request)(name, args)?;
+        crate::failed_work::add_secret(name, args, &mut request.headers);
         let watch = self.watch(actor, name, source);
         watch.pass_trace(&mut request.headers);
         let key = key.map(|key| CallKey::of_action(key, name));

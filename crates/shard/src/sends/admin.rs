@@ -9,6 +9,7 @@ use std::ops::Bound;
 use clinch_types::sends::{SendId, SendStatus, SendsChange, SendsPage, SendsQuery, UndeliveredSend};
 use clinch_types::{ActorError, ActorId, ActorWarning, Key, Target, WallMs, codec, hosted};
 
+use super::hosted_work::action_of;
 use super::outbox::Outbox;
 use super::stored::{FailedRecord, Mark, StoredSend, id_in, key_of, with_own_key};
 use crate::Context;
@@ -55,6 +56,10 @@ impl SendsAdmin<'_> {
             Ok(query) => query,
             Err(error) => return invalid(format!("the query cannot be read: {error}")),
         };
+        if let Some(work) = &query.keep {
+            let kept = self.keep(work)?;
+            return Ok(kept.map(|()| crate::stored::to_cbor(&SendsPage::default())));
+        }
         let after = query.cursor.as_deref().map(|cursor| {
             let (status, id) = cursor.split_once('.')?;
             Some((status.parse().ok()?, id.parse().ok()?))
@@ -163,9 +168,11 @@ impl SendsAdmin<'_> {
         error: ActorError,
     ) -> io::Result<UndeliveredSend> {
         let source = actor_record(self.commit, id.source)?;
-        let message = match send.mark.0 {
-            Some(Mark::Schedule) => format!("it was a schedule: {}", error.message),
-            Some(Mark::Told) | None => error.message,
+        // The preload says itself what the work of a TypeScript actor was.
+        let hosted_action = action_of(&send.record.op);
+        let message = match send.mark.0 == Some(Mark::Schedule) && hosted_action.is_none() {
+            true => format!("it was a schedule: {}", error.message),
+            false => error.message,
         };
         Ok(UndeliveredSend {
             id,
@@ -180,7 +187,7 @@ impl SendsAdmin<'_> {
                     namespace, name, key, ..
                 } => shown(namespace, name, key),
             },
-            action: clinch_actor::action_of_send(&send.record.op).0,
+            action: hosted_action.unwrap_or_else(|| clinch_actor::action_of_send(&send.record.op).0),
             cause: format!("{}.{}", error.group, error.code),
             message: crate::diagnostics::misreads::shortened(&message),
             since,

@@ -136,7 +136,7 @@ impl FailedSends {
         );
     }
 
-    fn add(&mut self, commit: &mut Commit, id: SendId, failed: &FailedRecord) {
+    pub(super) fn add(&mut self, commit: &mut Commit, id: SendId, failed: &FailedRecord) {
         let key = key_of(RecordKind::FailedSend, id);
         commit.put_encoded(key, codec::encode(failed), "a failed send");
         (self.next_walk, self.written) = (Instant::now(), self.written + 1);

@@ -8,6 +8,7 @@ use clinch_types::sends::SendStatus;
 use clinch_types::{ActorError, Target, hosted};
 use parking_lot::Mutex;
 
+use super::hosted_work::action_of;
 use crate::metric_names::SENDS_UNDELIVERED;
 use crate::store::records::SendRecord;
 
@@ -24,7 +25,7 @@ pub(super) fn labels_of(send: &SendRecord, error: &ActorError) -> Labels {
         Target::Key { name, .. } => hosted::shown_name(name),
         Target::Id(_) => "by id",
     };
-    let (action, _) = clinch_actor::action_of_send(&send.op);
+    let action = action_of(&send.op).unwrap_or_else(|| clinch_actor::action_of_send(&send.op).0);
     let labels = [
         target.to_owned(),
         action,

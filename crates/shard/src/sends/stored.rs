@@ -38,7 +38,8 @@ pub(crate) struct StoredSend {
 pub(super) enum Mark {
     /// It has failed, and its sender's `on_send_failed` has committed.
     Told,
-    /// It stands for a single schedule that has failed. Its sender has sent nothing, so the hook never gets it.
+    /// It stands for a single schedule that has failed, or for failed work of a TypeScript actor.
+    /// Its sender has sent nothing, so the hook never gets it.
     Schedule,
 }
 

@@ -40,6 +40,7 @@ async fn answer(
             .or(change.map(|_| SendStatus::Failed)),
         change,
         cursor: request.parameter("cursor")?,
+        keep: None,
     };
     let selections = [query.id.is_some(), query.source.is_some(), request.flag("all")?];
     let selections = selections.into_iter().filter(|is_given| *is_given).count();

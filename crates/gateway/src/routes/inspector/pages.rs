@@ -48,6 +48,7 @@ const MODULES: &[(&str, &str)] = modules![
     "controls",
     "database",
     "dom",
+    "failed",
     "format",
     "gateway",
     "holdings",

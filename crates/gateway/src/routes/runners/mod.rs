@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use axum::response::Response;
 use clinch_runner::{RunnerInfo, RunnerStatus, Runners};
 use clinch_types::code;
+use clinch_types::sends::FailedWork;
 use serde_json::json;
 
 use super::paging::keep_page;
@@ -109,6 +110,18 @@ pub(crate) fn report(gateway: &Gateway, request: &RouteRequest) -> Result<Respon
     gateway.backend.authorize_runner(request.token(), &namespace)?;
     call::known_namespace(gateway, &namespace)?;
     access::runners(gateway)?.take_report(&namespace, request.json()?);
+    Ok(json_of(&json!({})))
+}
+
+/// Takes a schedule or a message that has failed in an actor of the namespace, and answers when it is stored.
+pub(crate) async fn keep_failed(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
+    let namespace = request.namespace()?;
+    gateway.backend.authorize_runner(request.token(), &namespace)?;
+    call::known_namespace(gateway, &namespace)?;
+    let runners = access::runners(gateway)?;
+    let mut work: FailedWork = request.json()?;
+    work.namespace = namespace;
+    runners.keep_failed(work).await?;
     Ok(json_of(&json!({})))
 }
 

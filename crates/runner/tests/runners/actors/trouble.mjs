@@ -31,7 +31,9 @@ export async function buildActors({ actor, UserError, load }) {
 				while (how === "block" && !isTold(c, "goes on"));
 				return c.conn.state.trace;
 			},
-			plan: (c) => c.schedule.after(1, "take", "throw").then(() => {}),
+			plan: (c) => c.schedule.after(1, "spoil").then(() => {}),
+			// After a change it is not tried again.
+			spoil: (c) => c.kv.put("is spoilt", "yes").then(() => Promise.reject(thrown())),
 			nap: (c) => c.sleep(),
 		},
 	});

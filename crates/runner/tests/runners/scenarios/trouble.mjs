@@ -56,6 +56,7 @@ const fails = (rivetkit) => async (t) => {
 
 	await caller.call("store", key, "plan");
 	assert.match(await logged("store", "schedule"), CAUSES, "the line of the schedule");
+	await until("the schedule among the failed sends", async () => new RegExp(`default/store/${key}.*spoil`).test(await clinch("sends", "ls")));
 	await caller.call("job", key, "servedBy");
 	assert.match(await logged("job", "workflow"), /charge.*the stock cannot be read/, "the line of the workflow");
 

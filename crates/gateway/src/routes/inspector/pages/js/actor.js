@@ -6,6 +6,7 @@ import { callsPart } from "./calls.js";
 import { during, outcome, sure } from "./controls.js";
 import { databasePart } from "./database.js";
 import { card, code, el, facts, faint, heading, patch } from "./dom.js";
+import { failedPart } from "./failed.js";
 import { counted, keyOf, listed, regionOf, time } from "./format.js";
 import { ask, messageOf, session } from "./gateway.js";
 import { connectionsPart, schedulesPart } from "./holdings.js";
@@ -76,7 +77,7 @@ export async function actorPage({ parts: [id = ""], query, signal, reload }) {
 	const [turns, calls] = [turnsPart(actor), isRust ? undefined : callsPart(actor)];
 	const wide = [workflowsPart(actor), statePart(actor), ...(first.isDatabaseEnabled ? [databasePart(actor)] : []), ...(isRust ? [turns] : [])];
 	const timed = [schedulesPart(), queuesPart(actor)];
-	const narrow = [actionsPart(actor), ...timed, connectionsPart()];
+	const narrow = [failedPart(id), actionsPart(actor), ...timed, connectionsPart()];
 	await show(first);
 
 	/** @param {() => Promise<unknown>} work */
