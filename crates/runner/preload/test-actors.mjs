@@ -13,6 +13,7 @@ import { actor, queue, setup, UserError } from "rivetkit";
 import { db } from "rivetkit/db";
 import { db as drizzle } from "rivetkit/db/drizzle";
 import { workflow } from "rivetkit/workflow";
+import { faultActors } from "./test-fault-actors.mjs";
 import { perform } from "./test-programs.mjs";
 import { ruleActors } from "./test-rule-actors.mjs";
 import { workActors } from "./test-work-actors.mjs";
@@ -617,6 +618,7 @@ const interpreter = actor({
 
 setup({
   use: {
+    ...faultActors,
     ...ruleActors,
     keeping,
     keepingSteps,

@@ -96,7 +96,7 @@ impl KeyedCall {
         let down = passed
             .unwrap_or_else(|_| Down::perhaps(format!("the actor has not answered within {RUN_MAX:?}")));
         let (recorded, down) = match down {
-            Down::Response(head) if is_message && is_queue_full(&head) => (
+            Down::Response(head) if is_message && may_be_accepted_later(&head) => (
                 None,
                 response(&self.key, self.answer_in(&head), Idempotency::First).map(Down::Response),
             ),
@@ -259,8 +259,8 @@ fn response(key: &CallKey, answer: Answer, idempotency: Idempotency) -> Result<R
     Ok(head)
 }
 
-/// Whether a queue has refused a message for lack of room. The error has the encoding of the request: JSON, CBOR or BARE.
-fn is_queue_full(head: &ResponseHead) -> bool {
+/// Whether a message was refused because its queue is full or not declared. The error has the encoding of the request: JSON, CBOR or BARE.
+fn may_be_accepted_later(head: &ResponseHead) -> bool {
     #[derive(serde::Deserialize)]
     struct Refusal {
         group: String,
@@ -275,11 +275,14 @@ fn is_queue_full(head: &ResponseHead) -> bool {
         .ok()
         .or_else(|| ciborium::from_reader(body).ok());
     match refusal {
-        Some(Refusal { group, code }) => group == "queue" && code == "full",
+        Some(Refusal { group, code }) => matches!(
+            (&*group, &*code),
+            ("queue", "full") | ("user", "queue_not_declared")
+        ),
         // Behind the version.
-        None => body
-            .get(2..)
-            .is_some_and(|rest| rest.starts_with(b"\x05queue\x04full")),
+        None => body.get(2..).is_some_and(|rest| {
+            rest.starts_with(b"\x05queue\x04full") || rest.starts_with(b"\x04user\x12queue_not_declared")
+        }),
     }
 }
 

@@ -207,9 +207,17 @@ impl RawHandle {
         matches!(&self.target, Ok(Target::Key { name, .. }) if hosted::is_hosted(name))
     }
 
-    /// One of the actor's durable queues, to push messages to.
+    /// One of the actor's durable queues, to push messages to. A push to a TypeScript actor fails.
     pub fn queue<M: Serialize>(&self, name: impl Into<String>) -> QueueHandle<M> {
-        QueueHandle::new(self.clone(), name.into())
+        let mut handle = self.clone();
+        if self.is_hosted() {
+            handle.encoded = None;
+            // The message would stay in its storage actor, where no code receives it.
+            handle.target = Err(Error::invalid_request(
+                "Rust cannot push to a queue of a TypeScript actor: call an action that uses `c.queue.send`",
+            ));
+        }
+        QueueHandle::new(handle, name.into())
     }
 
     /// The actor's id. The actor is created if it does not exist (see [`RawHandle::existing`]).

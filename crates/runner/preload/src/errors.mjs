@@ -85,7 +85,7 @@ function logException(action, ctx, stacks) {
 }
 
 /**
- * An error in the form in which RivetKit's native module passes its text on to a client.
+ * An error in the form in which RivetKit's native module passes its text on to a client. It hides the text of other groups.
  * @param {string} code
  * @param {string} message
  */

@@ -63,6 +63,16 @@ const scenariosOf = (version) => ({
 		}
 	},
 
+	async "an undeclared queue is not the answer of an idempotency key"({ cluster: { gateway } }) {
+		const { createClient } = await import(`rivetkit-${version}/client`);
+		for (const encoding of ["json", "cbor", "bare"]) {
+			const handle = createClient({ endpoint: gateway.url, encoding, headers: { "idempotency-key": "one" } }).thing.getOrCreate([unique()]);
+			assert.equal(await handle.send("job", 1).catch((error) => error.code), "queue_not_declared", "the refusal");
+			// A recorded refusal would make this a reuse of the key.
+			await handle.send("jobs", 1);
+		}
+	},
+
 	async "the state is shown with its Map, Set and BigInt"({ cluster: { gateway } }) {
 		const key = unique();
 		const after = (action) => gateway.call("thing", key, action).then(() => gateway.must("GET", gateway.path("thing", key, "inspector/state")));
