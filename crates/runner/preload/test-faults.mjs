@@ -1,7 +1,16 @@
 // The cases of test.mjs about what RivetKit alone would lose, hide or die of.
 
 import assert from "node:assert/strict";
-import { client } from "./test-harness.mjs";
+import { setTimeout as delay } from "node:timers/promises";
+import { PORT, client } from "./test-harness.mjs";
+
+/** Waits until the node lists a failure of the actor with each of these texts. Returns all that it lists. */
+async function failuresWith(id, ...texts) {
+  for (; ; await delay(200)) {
+    const { failures } = await (await fetch(`http://127.0.0.1:${PORT}/gateway/${id}/inspector/calls`)).json();
+    if (texts.every((text) => failures.some(({ cause }) => cause.includes(text)))) return failures;
+  }
+}
 
 export const faults = {
   async "a message to an undeclared queue is refused"(key) {
@@ -12,5 +21,13 @@ export const faults = {
     assert.equal((await handle.send("jobs", 3, { wait: true, timeout: 100 })).status, "timedOut");
     await handle.send("jobs", 4);
     assert.deepEqual([await handle.take(), await handle.take()], [3, 4]);
+  },
+  async "an unhandled rejection fails only its actor"(key) {
+    const handle = client.careless.getOrCreate([key]);
+    const [pid, id] = [await handle.pid(), await handle.resolve()];
+    await handle.forget();
+    const failures = await failuresWith(id, "odd", "in a timer", "after the end");
+    assert.deepEqual(failures.map(({ error }) => error), Array(3).fill("actor.unhandled_rejection"));
+    assert.equal(await handle.pid(), pid);
   },
 };

@@ -1,6 +1,7 @@
 // Errors in the form of RivetKit's native module: logs and reports those of handlers, and makes those of the preload.
 
 import process from "node:process";
+import { inspect } from "node:util";
 import { keyOf, reportFailure, wellFormed } from "./reports.mjs";
 /** @import { Handler } from "./handler.mjs" */
 /** @import { Native } from "./wrap.mjs" */
@@ -24,24 +25,20 @@ const ownCodes = new Set();
 export function noteException(handler, { ctx, args, output }, thrown) {
   try {
     const described = JSON.parse(thrown.message.slice(ERROR_PREFIX.length));
-    const [{ kind, what }, code, errors] = [handler, `${described.group}.${described.code}`, new Set()];
+    const [{ kind, what }, code] = [handler, `${described.group}.${described.code}`];
     /** @param {object} fields */
     const change = (fields) => (thrown.message = ERROR_PREFIX + JSON.stringify({ ...described, ...fields }));
     // RivetKit would take the error of a call for that of the schedule itself, and delete a recurring one.
     if (kind === "schedule" && code === "actor.action_not_found") change({ code: "called_action_not_found" });
-    for (let error = thrown.cause ?? described.message; error && errors.size < CAUSES_MAX && !errors.has(error); error = error.cause) errors.add(error);
-    // Not the other fields of an error, which often have the headers of a request.
-    const stacks = [...errors].map((error) => cut(String(error.stack ?? error), STACK_MAX)).join("\ncaused by: ");
-    if (args && !output && !described.public) logException(what, ctx, stacks);
-    const share = REPORTED_MAX / errors.size;
-    const cause = [...errors].map((error) => cut(`${error}`, share) + (/\n +at (.*)/.exec(error.stack)?.[1].replace(/.*/, " (at $&)") ?? "")).join("; caused by: ");
+    const { errors, stacks, cause } = explain(thrown.cause ?? described.message);
+    if (args && !output && !described.public) logException(`action ${what}`, ctx, `has thrown: ${stacks}`);
     const isAnswer = kind === "call" && (described.public || described.group === "user");
     const isStop = code === "actor.aborted" || (handler.isLasting && ctx.aborted());
     // The node gets the message of a failed start from RivetKit, and hides it from callers if it has this code.
     if (kind === "start") {
       if (described.code === "internal_error") change({ message: wellFormed(`\`${what}\`: ${cause}`) });
     } else if (!handler.hasTimedOut && !isAnswer && !isStop) {
-      reportFailure(ctx, handler, { code, cause, stack: cut(stacks, REPORTED_MAX) }, [...errors].some((error) => error.group) ? handler.failedCall : []);
+      reportFailure(ctx, handler, { code, cause, stack: cut(stacks, REPORTED_MAX) }, errors.some((error) => error.group) ? handler.failedCall : []);
     }
   } catch {
     // It has a form that is not known here. The caller must still get it unchanged.
@@ -66,18 +63,43 @@ export function describe(thrown) {
   return { code: `${group}.${code}`, cause: cut(String(message), REPORTED_MAX), isAbort, isRefusal: group === "user" && !ownCodes.has(code) };
 }
 
+/**
+ * Logs and reports a rejection that nothing has handled.
+ * @param {Handler} handler The one in whose async context it came. It may have ended, and so may its actor.
+ * @param {any} reason
+ */
+export function noteRejection({ gate, what }, reason) {
+  // A stop ends the waits of the actor in this way.
+  if (reason?.group === "actor" && reason.code === "aborted") return;
+  const { stacks, cause } = explain(reason instanceof Error ? reason : inspect(reason, { depth: 0 }));
+  what ||= "listener";
+  logException(what, gate.identity, `has left a rejection unhandled: ${stacks}`);
+  reportFailure(gate.identity, { kind: "background", what }, { code: "actor.unhandled_rejection", cause, stack: cut(stacks, REPORTED_MAX) });
+}
+
+/** @param {any} first An error and its causes. Their other fields often have the headers of a request, so they are left out. */
+function explain(first) {
+  /** @type {any[]} */
+  const errors = [];
+  for (let error = first; error && errors.length < CAUSES_MAX && !errors.includes(error); error = error.cause) errors.push(error);
+  const stacks = errors.map((error) => cut(String(error.stack ?? error), STACK_MAX)).join("\ncaused by: ");
+  const share = REPORTED_MAX / errors.length;
+  const cause = errors.map((error) => cut(`${error}`, share) + (/\n +at (.*)/.exec(error.stack)?.[1].replace(/.*/, " (at $&)") ?? "")).join("; caused by: ");
+  return { errors, stacks, cause };
+}
+
 /** @type {(text: string, max: number) => string} */
 const cut = (text, max) => (text.length > max ? `${text.slice(0, max / 2)} … ${text.slice(-max / 2)}` : text);
 
 /**
- * @param {string} action
+ * @param {string} who
  * @param {Native} ctx
- * @param {string} stacks
+ * @param {string} event
  */
-function logException(action, ctx, stacks) {
+function logException(who, ctx, event) {
   if (/^(silent|fatal)$/i.test(process.env.RIVET_LOG_LEVEL ?? "")) return;
   const actor = `${ctx.name()} ${JSON.stringify(keyOf(ctx))} (${ctx.actorId()})`;
-  const text = `clinch: action ${action} of actor ${actor} has thrown: ${stacks}`;
+  const text = `clinch: ${who} of actor ${actor} ${event}`;
   // A caller's text must neither begin a line of the log nor control a terminal.
   /** @param {string} one */
   const escape = (one) => (one === "\n" ? "\n  " : `\\u{${one.charCodeAt(0).toString(16)}}`);

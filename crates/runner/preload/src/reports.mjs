@@ -26,6 +26,12 @@ export const wellFormed = (text) => Buffer.from(text).toString();
 /** @type {(ctx: { key(): Native[] }) => string[]} */
 export const keyOf = (ctx) => ctx.key().map((part) => part.stringValue ?? part.numberValue);
 
+/** @param {Native} ctx Returns what stands for it in a report, also after the end of its actor. */
+export function identityOf(ctx) {
+  const [actorId, name, key] = [ctx.actorId(), ctx.name(), ctx.key()];
+  return { actorId: () => actorId, name: () => name, key: () => key };
+}
+
 /** @type {(wait: { url: string }) => string} */
 function calleeOf({ url }) {
   const { host, pathname, searchParams } = new URL(URL.canParse(url) ? url : "x:");
