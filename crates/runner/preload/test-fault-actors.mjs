@@ -3,6 +3,30 @@
 import { setTimeout as delay } from "node:timers/promises";
 import { actor, queue } from "rivetkit";
 
+/** Counts its users, and notes who has left. Its key says how. */
+const room = (options) => actor({
+  options,
+  state: { online: 0, left: [] },
+  connState: { seat: "" },
+  onConnect(c, conn) {
+    if (conn.params?.user === "refused") throw new Error("not this one");
+    if (conn.params?.user) [conn.state.seat] = [`${conn.params.user}'s`, c.state.online++];
+  },
+  async onDisconnect(c, conn) {
+    if (!conn.params?.user) return;
+    if (c.key[0].includes("slow")) await delay(1500);
+    c.state.online--;
+    c.state.left.push(conn.state.seat);
+    if (c.key[0].includes("destroy")) c.destroy();
+  },
+  onWebSocket: (_, socket) => socket.send("hello"),
+  actions: {
+    read: (c) => ({ online: c.state.online, left: c.state.left.toSorted().join(" ") }),
+    hang: (c) => (console.log(`at hang ${c.key[0]}`), new Promise(() => {})),
+    sleep: (c) => c.sleep(),
+  },
+});
+
 export const faultActors = {
   mailbox: actor({
     queues: { jobs: queue() },
@@ -22,4 +46,6 @@ export const faultActors = {
     createVars: () => ({}),
     onSleep: (c) => void c.vars.onEnd?.(),
   }),
+  room: room({}),
+  hibernatingRoom: room({ canHibernateWebSocket: true }),
 };

@@ -2,7 +2,8 @@
 
 import assert from "node:assert/strict";
 import { setTimeout as delay } from "node:timers/promises";
-import { PORT, client } from "./test-harness.mjs";
+import { EARLY_MS, ignore, open, rawSocket, reaches } from "./test-clients.mjs";
+import { PORT, client, relay } from "./test-harness.mjs";
 
 /** Waits until the node lists a failure of the actor with each of these texts. Returns all that it lists. */
 async function failuresWith(id, ...texts) {
@@ -10,6 +11,21 @@ async function failuresWith(id, ...texts) {
     const { failures } = await (await fetch(`http://127.0.0.1:${PORT}/gateway/${id}/inspector/calls`)).json();
     if (texts.every((text) => failures.some(({ cause }) => cause.includes(text)))) return failures;
   }
+}
+
+const asUser = (type, key, user) => client[type].getOrCreate([key], { params: { user } });
+
+/** Waits for a state of a room, and checks that it stays. */
+async function roomStaysAt(handle, expected) {
+  while ((await handle.read().catch(ignore))?.left !== expected.left) await delay(100);
+  await delay(EARLY_MS);
+  assert.deepEqual(await handle.read(), expected);
+}
+
+/** Opens a room with a raw socket for each user. Those do not connect again. */
+async function openRoom(type, key, users) {
+  const room = await open(type, key);
+  return { ...room, sockets: await Promise.all(users.map((user) => rawSocket(asUser(type, key, user)))) };
 }
 
 export const faults = {
@@ -29,5 +45,49 @@ export const faults = {
     const failures = await failuresWith(id, "odd", "in a timer", "after the end");
     assert.deepEqual(failures.map(({ error }) => error), Array(3).fill("actor.unhandled_rejection"));
     assert.equal(await handle.pid(), pid);
+  },
+  async "onDisconnect runs once through a sleep"(key) {
+    for (const type of ["room", "hibernatingRoom"]) {
+      const { handle, sockets } = await openRoom(type, key, ["a", "b"]);
+      await handle.sleep();
+      await delay(EARLY_MS);
+      await handle.read();
+      for (const socket of sockets) socket.close();
+      await roomStaysAt(handle, { online: 0, left: "a's b's" });
+    }
+  },
+  async "an HTTP call whose onConnect changes nothing costs no commit"(key) {
+    const { handle, id } = await open("room", key);
+    const before = relay.commits(id);
+    for (let i = 0; i < 5; i++) await handle.read();
+    assert.equal(relay.commits(id), before);
+  },
+};
+
+/** Each prepares an actor for the kill of its runner, and returns the check. */
+export const faultKills = {
+  async "onDisconnect runs for each lost connection"(key) {
+    const { handle } = await openRoom("room", key, ["a", "b"]);
+    await asUser("room", key, "c").read();
+    await assert.rejects(asUser("room", key, "refused").read());
+    asUser("room", key, "d").hang().catch(ignore);
+    await reaches("hang", key);
+    await roomStaysAt(handle, { online: 3, left: "c's" });
+    return async () => assert.deepEqual(await handle.read(), { online: 0, left: "a's b's c's d's" });
+  },
+  async "onDisconnect runs once for a socket that may hibernate"(key) {
+    const { handle, sockets } = await openRoom("hibernatingRoom", key, ["a"]);
+    return () => (sockets[0].close(), roomStaysAt(handle, { online: 0, left: "a's" }));
+  },
+  async "a slow onDisconnect does not fail the start"(key) {
+    const { handle } = await openRoom("room", key, ["a", "b", "c", "d"]);
+    return () => roomStaysAt(handle, { online: 0, left: "a's b's c's d's" });
+  },
+  async "onDisconnect may destroy the actor"(key) {
+    const { handle, id } = await openRoom("room", key, ["a"]);
+    return async () => {
+      await handle.read().catch(ignore);
+      while ((await client.room.getOrCreate([key]).resolve()) === id) await delay(100);
+    };
   },
 };

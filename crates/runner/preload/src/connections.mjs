@@ -1,0 +1,129 @@
+// Runs `onDisconnect` for the connections that a crash has taken, when their actor next starts. RivetKit forgets them.
+//
+// Invariant: the row of a connection is a receipt, so it is deleted only after the changes of its `onDisconnect` are committed.
+
+import { Buffer } from "node:buffer";
+import { setTimeout as delay } from "node:timers/promises";
+import { handlers } from "./handler.mjs";
+import { gateOf } from "./ownership.mjs";
+/** @import { Gate } from "./gate.mjs" */
+/** @import { Handler } from "./handler.mjs" */
+/** @import { Callback, Native } from "./wrap.mjs" */
+
+/** The beginning of the key of a row. The id of the connection follows. The value has its parameters and its state. */
+const CONNECTION = "clinch.conn.";
+const LOAD = `SELECT key, CAST(value AS TEXT) FROM _rivet_meta WHERE key GLOB '${CONNECTION}*'`;
+const STORE = "INSERT OR REPLACE INTO _rivet_meta (key, value) SELECT value ->> 0, CAST(value ->> 1 AS BLOB) FROM json_each(?)";
+/** How long a start waits for the hooks. The others run beside its calls, because a start that takes 5 s fails. */
+const START_WAIT_MS = 2000;
+
+/** The rows of one generation. */
+class Rows {
+  /** @type {Map<string, string>} */
+  known = new Map();
+  /** @type {string[][]} */
+  #unsent = [];
+  /** @type {Promise<void> | undefined} */
+  #last;
+  /** @type {Promise<void> | undefined} */
+  #next;
+
+  /**
+   * Those that come during one commit share the next.
+   * @param {Gate} gate
+   * @param {Native} conn
+   */
+  store(gate, conn) {
+    const [key, row] = [CONNECTION + conn.id(), `${conn.params().toString("hex")} ${conn.state().toString("hex")}`];
+    if (this.known.get(key) === row) return undefined;
+    this.known.set(key, row);
+    this.#unsent.push([key, row]);
+    const begin = () => {
+      this.#next = undefined;
+      return (this.#last = gate.execute(STORE, [JSON.stringify(this.#unsent.splice(0))]));
+    };
+    return (this.#next ??= gate.track(Promise.resolve(this.#last).then(begin, begin)));
+  }
+
+  /** @param {Native} conn Its row is deleted when the running handler has ended, and its changes are committed. */
+  release(conn) {
+    const key = CONNECTION + conn.id();
+    if (this.known.delete(key)) handlers.getStore()?.receipts.push(key);
+  }
+}
+
+/** @type {WeakMap<Gate, Rows>} */
+const allRows = new WeakMap();
+
+/** @type {(gate: Gate) => Rows} */
+const rowsOf = (gate) => allRows.get(gate) ?? /** @type {Rows} */ (allRows.set(gate, new Rows()).get(gate));
+
+/** @type {(gate: Gate) => number} */
+const editsOf = (gate) => (gate.findChange(), gate.edits);
+
+/** @type {(key: string, row: string) => Native} */
+function closedConnection(key, row) {
+  const [params, state] = row.split(" ").map((hex) => Buffer.from(hex, "hex"));
+  return { id: () => key.slice(CONNECTION.length), params: () => params, state: () => state, setState() {}, isHibernatable: () => false, send() {}, async disconnect() {} };
+}
+
+/**
+ * Runs a hook for each row without a connection, one after the other. Only the deletions of their rows overlap.
+ * @param {Native} ctx
+ * @param {(conn: Native, ended: () => void) => Promise<unknown>} run
+ */
+async function disconnectLost(ctx, run) {
+  const gate = gateOf(ctx);
+  const { known } = rowsOf(gate);
+  // RivetKit itself keeps those that hibernate.
+  const open = new Set(ctx.conns().map((/** @type {Native} */ conn) => CONNECTION + conn.id()));
+  for (const [key, row] of [...known]) {
+    if (gate.failure || !["starting", "running"].includes(gate.phase)) return;
+    if (known.has(key) && !open.has(key)) await new Promise((ended) => run(closedConnection(key, row), () => ended(undefined)).then(ended, ended));
+  }
+}
+
+/**
+ * @param {Native} callbacks
+ * @param {(hook: Callback) => Callback} asHandler Makes a handler of `onDisconnect`.
+ * @returns {Record<string, Callback>}
+ */
+export function withLostConnections({ onMigrate, onBeforeActorStart, onConnect, onDisconnectFinal }, asHandler) {
+  if (!onDisconnectFinal) return {};
+  /** @type {Callback} */
+  const disconnect = (error, payload) => {
+    if (payload) rowsOf(gateOf(payload.ctx)).release(payload.conn);
+    return onDisconnectFinal(error, payload);
+  };
+  return {
+    async onMigrate(error, payload) {
+      await onMigrate(error, payload);
+      const gate = gateOf(payload.ctx);
+      if (!payload.isNew) rowsOf(gate).known = new Map((await gate.database.runOwn(() => gate.database.native().execute(LOAD))).rows);
+    },
+    async onBeforeActorStart(error, payload) {
+      await onBeforeActorStart?.(error, payload);
+      const { ctx } = payload;
+      if (rowsOf(gateOf(ctx)).known.size === 0) return;
+      const all = disconnectLost(ctx, (conn, ended) => asHandler((...args) => disconnect(...args).finally(ended))(null, { ctx, conn }));
+      await Promise.race([all, delay(START_WAIT_MS, undefined, { ref: false })]);
+    },
+    async onConnect(error, payload) {
+      const [gate, handler] = [gateOf(payload.ctx), /** @type {Handler} */ (handlers.getStore())];
+      const [rows, isSocket] = [rowsOf(gate), "sec-websocket-key" in (payload.request?.headers ?? {})];
+      if (isSocket) await rows.store(gate, payload.conn);
+      if (!onConnect) return;
+      const edits = editsOf(gate);
+      try {
+        await onConnect(error, payload);
+      } catch (thrown) {
+        // RivetKit calls no `onDisconnect` for a connection that it has refused.
+        rows.release(payload.conn);
+        throw thrown;
+      }
+      // A row for each HTTP call would cost two commits.
+      if (isSocket || handler.statements || handler.hasSent || editsOf(gate) !== edits) await rows.store(gate, payload.conn);
+    },
+    onDisconnectFinal: disconnect,
+  };
+}
