@@ -48,4 +48,8 @@ export const faultActors = {
   }),
   room: room({}),
   hibernatingRoom: room({ canHibernateWebSocket: true }),
+  hoarder: actor({
+    state: { text: "" },
+    actions: { read: (c) => c.state.text.length, fill: (c, length) => void (c.state.text = "x".repeat(length)) },
+  }),
 };

@@ -62,6 +62,13 @@ export const faults = {
     for (let i = 0; i < 5; i++) await handle.read();
     assert.equal(relay.commits(id), before);
   },
+  async "a state that is too large is refused and undone"(key) {
+    const { handle, id } = await open("hoarder", key);
+    await handle.fill(5);
+    await assert.rejects(handle.fill(16 << 20), { code: "state_too_large", message: /at most 16777216/ });
+    await failuresWith(id, "at most 16777216");
+    assert.equal(await handle.read(), 5);
+  },
 };
 
 /** Each prepares an actor for the kill of its runner, and returns the check. */
