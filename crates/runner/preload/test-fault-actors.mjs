@@ -2,6 +2,7 @@
 
 import { setTimeout as delay } from "node:timers/promises";
 import { actor, queue } from "rivetkit";
+import { db } from "rivetkit/db";
 
 /** Counts its users, and notes who has left. Its key says how. */
 const room = (options) => actor({
@@ -51,5 +52,10 @@ export const faultActors = {
   hoarder: actor({
     state: { text: "" },
     actions: { read: (c) => c.state.text.length, fill: (c, length) => void (c.state.text = "x".repeat(length)) },
+  }),
+  clerk: actor({
+    state: { count: 0 },
+    db: db({}),
+    actions: { read: (c) => c.state.count, add: (c) => ++c.state.count, query: (c, sql) => c.db.execute(sql) },
   }),
 };

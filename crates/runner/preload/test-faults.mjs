@@ -69,6 +69,19 @@ export const faults = {
     await failuresWith(id, "at most 16777216");
     assert.equal(await handle.read(), 5);
   },
+  async "the failure of a statement names its cause"(key) {
+    const { handle, id } = await open("clerk", key);
+    await assert.rejects(handle.query("SELEKT"), { message: "An internal error occurred" });
+    await failuresWith(id, 'near "SELEKT": syntax error');
+  },
+  async "a failed commit is no failure of onSleep"(key) {
+    const { handle, id } = await open("clerk", key);
+    relay.refuseNext(id);
+    await assert.rejects(handle.add());
+    while ((await handle.read().catch(ignore)) !== 0) await delay(100);
+    await assert.rejects(handle.query("SELEKT"));
+    assert.deepEqual((await failuresWith(id, "SELEKT")).filter(({ what }) => what === "onSleep"), []);
+  },
 };
 
 /** Each prepares an actor for the kill of its runner, and returns the check. */

@@ -1,11 +1,18 @@
 // Tells a gate of each change that its actor makes, and of each save that it asks for.
 
 import { handlers } from "./handler.mjs";
-import { GATE, gateOf } from "./ownership.mjs";
+import { GATE, HANDLER, gateOf } from "./ownership.mjs";
 import { noteUse } from "./senders.mjs";
 import { KV_WRITES, SCHEDULE_WRITES, features } from "./versions.mjs";
 import { wrap } from "./wrap.mjs";
+/** @import { Gate } from "./gate.mjs" */
 /** @import { Native, Wrapper } from "./wrap.mjs" */
+
+/**
+ * RivetKit tries a last save until the end of the grace period, also if the database is closed or the state is refused.
+ * @type {(gate: Gate, save: Promise<unknown>) => Promise<unknown>}
+ */
+const unlessHopeless = (gate, save) => Promise.race([save, gate.execute("SELECT 1").then(() => (gate.hasRefusedState ? undefined : save), () => {})]);
 
 /** @param {Native} native */
 export function wrapChanges({ ActorContext, ConnHandle, Kv, Queue, Schedule }) {
@@ -24,11 +31,15 @@ export function wrapChanges({ ActorContext, ConnHandle, Kv, Queue, Schedule }) {
     const hasTransaction = () => gate.transactions.of(handlers.getStore());
     // A save cannot end before its own transaction does. Outputs wait for both.
     if (gate.database.isInTransaction) return ctx.requestSave({ immediate: false });
-    if (stopping.has(ctx)) return call();
+    if (stopping.has(ctx)) return gate.failure ? unlessHopeless(gate, call()) : call();
     const save = gate.phase !== "starting" && call();
     if (hasTransaction()) await save;
     await Promise.all([save, hasTransaction() ? undefined : gate.confirm()]);
   });
+  wrap(ActorContext, "requestSaveAndWait", (ctx, call) => call().catch((/** @type {unknown} */ error) => {
+    if (ctx[HANDLER]?.what === "onSleep") ctx[HANDLER].hasLostLastSave = true;
+    throw error;
+  }));
   // Without this, RivetKit can record a step of a workflow and leave out what the step changed.
   wrap(ActorContext, "saveStateAndWorkflowBatch", (ctx, call) => {
     const gate = gateOf(ctx);

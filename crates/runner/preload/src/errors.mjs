@@ -33,7 +33,7 @@ export function noteException(handler, { ctx, args, output }, thrown) {
     const { errors, stacks, cause } = explain(thrown.cause ?? described.message);
     if (args && !output && !described.public) logException(`action ${what}`, ctx, `has thrown: ${stacks}`);
     const isAnswer = kind === "call" && (described.public || described.group === "user");
-    const isStop = code === "actor.aborted" || (handler.isLasting && ctx.aborted());
+    const isStop = code === "actor.aborted" || (handler.isLasting && ctx.aborted()) || handler.hasLostLastSave;
     // The node gets the message of a failed start from RivetKit, and hides it from callers if it has this code.
     if (kind === "start") {
       if (described.code === "internal_error") change({ message: wellFormed(`\`${what}\`: ${cause}`) });
@@ -82,10 +82,22 @@ function explain(first) {
   /** @type {any[]} */
   const errors = [];
   for (let error = first; error && errors.length < CAUSES_MAX && !errors.includes(error); error = error.cause) errors.push(error);
-  const stacks = errors.map((error) => cut(String(error.stack ?? error), STACK_MAX)).join("\ncaused by: ");
+  const stacks = errors.map((error) => cut(withHiddenCause(String(error.stack ?? error), error), STACK_MAX)).join("\ncaused by: ");
   const share = REPORTED_MAX / errors.length;
-  const cause = errors.map((error) => cut(`${error}`, share) + (/\n +at (.*)/.exec(error.stack)?.[1].replace(/.*/, " (at $&)") ?? "")).join("; caused by: ");
+  const cause = errors.map((error) => cut(withHiddenCause(`${error}`, error), share) + (/\n +at (.*)/.exec(error.stack)?.[1].replace(/.*/, " (at $&)") ?? "")).join("; caused by: ");
   return { errors, stacks, cause };
+}
+
+/**
+ * An error of the native module, as for bad SQL or a refused commit, has its cause in a field, between the actor's id and a backtrace.
+ * @param {string} text
+ * @param {any} error
+ */
+function withHiddenCause(text, error) {
+  const hidden = error.code === "internal_error" && error.metadata?.error;
+  if (typeof hidden !== "string") return text;
+  const causes = hidden.split("\n\nStack backtrace:")[0].split("\n\nCaused by:\n").at(-1) ?? "";
+  return text.replace("An internal error occurred", () => causes.trim().replace(/\n\s*(\d+: )?/g, ": ").replace(/^0: /, ""));
 }
 
 /** @type {(text: string, max: number) => string} */

@@ -26,6 +26,7 @@ export const withStateLimit = ({ createState, serializeState }) => ({
     // Nothing else can undo the change.
     const gate = gateOf(payload.ctx);
     if (!gate.failure) reportFailure(gate.identity, { kind: "background", what: "save" }, { code: "user.state_too_large", cause: tooLarge(bytes) });
+    gate.hasRefusedState = true;
     gate.fail(tooLarge(bytes), errorForCaller("state_too_large", `the actor goes back to its last commit, because ${tooLarge(bytes)}`));
     throw gate.failure;
   },
