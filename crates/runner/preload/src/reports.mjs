@@ -14,6 +14,8 @@ const REPORT_MS = 1000;
 const [FAILURES_MAX, RUNNING_MAX, WAITS_MAX] = [32, 100, 3];
 /** A start that has failed never ends here. The node gives it up after this time. */
 const START_MAX_MS = 60_000;
+/** What `onRequest` may take: the default timeout of an action. */
+const REQUEST_MS = 60_000;
 
 /** @type {Native[]} */
 let unreported = [];
@@ -71,6 +73,9 @@ export function noteTimeout(ctx, handler) {
   reportFailure(ctx, handler, { code: "actor.action_timed_out", cause: `it has not ended within ${timeoutMs} ms` }, waits?.size ? waits : failedCall);
 }
 
+/** @type {(handler: Handler) => number} A call that awaits something blocks no other, so it is not stuck before this time. */
+const timeoutOf = ({ what, timeoutMs }) => (what === "onRequest" ? REQUEST_MS : Number.isFinite(timeoutMs) ? Math.min(Math.ceil(timeoutMs), 2 ** 32 - 1) : 0);
+
 /** @param {Map<string, Gate[]>} gates */
 export function startReports(gates) {
   let [hadRunning, isSending] = [false, false];
@@ -87,7 +92,7 @@ export function startReports(gates) {
       }
     }
     if (isSending || !(hadRunning || all.length || unreported.length)) return;
-    const running = all.sort((a, b) => b.ms - a.ms).slice(0, RUNNING_MAX).map(({ ctx, handler, ...times }) => ({ ...about(ctx, handler.what, handler.waits), ...times }));
+    const running = all.sort((a, b) => b.ms - a.ms).slice(0, RUNNING_MAX).map(({ ctx, handler, ...times }) => ({ ...about(ctx, handler.what, handler.waits), ...times, timeout: timeoutOf(handler) }));
     const body = JSON.stringify({ runner, failures: unreported, running }, (_, value) => (typeof value === "string" ? wellFormed(value) : value));
     [unreported, hadRunning, isSending] = [[], all.length > 0, true];
     await askNode("/runners/reports", body);

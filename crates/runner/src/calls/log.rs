@@ -45,6 +45,8 @@ pub(super) struct Handler {
     /// Tells it from the other handlers of its actor, in each report.
     pub(super) number: u64,
     pub(super) waits_for: Vec<String>,
+    /// It is not stuck before this age, because a TypeScript call blocks no other while it waits.
+    pub(super) timeout: Duration,
 }
 
 /// A call or a handler that has run for too long.
@@ -214,7 +216,9 @@ impl Log {
 
     /// The handlers that were reported here, and the calls that no runner reports, as when its event loop is blocked.
     pub(super) fn stuck(&self, heard: &BTreeSet<u128>, now: Instant) -> Vec<Stuck> {
-        let reported = self.handlers(now).filter(|one| one.call.may_be_stuck(now));
+        let reported = self
+            .handlers(now)
+            .filter(|one| one.call.may_be_stuck(now) && now >= one.call.began + one.timeout);
         let own = self
             .old_calls(now)
             .map(|(number, call)| call.stuck(*number, &[SILENT_RUNNER.to_owned()]));
@@ -274,12 +278,17 @@ mod tests {
         }
         assert!(!log.expire(began + STUCK_AFTER / 2));
         let now = began + STUCK_AFTER;
-        let handler = Handler {
-            call: call("a", "take", began),
+        let handler = |key: &str, timeout| Handler {
+            call: call(key, "take", began),
             number: 7,
             waits_for: vec!["a request to bank".to_owned()],
+            timeout,
         };
-        log.set_reported(1, vec![handler], now);
+        let handlers = vec![
+            handler("a", STUCK_AFTER),
+            handler("within its timeout", STUCK_AFTER * 6),
+        ];
+        log.set_reported(1, handlers, now);
         let stuck = |log: &Log, now| {
             let all = log.stuck(&log.heard(now), now).into_iter();
             Vec::from_iter(all.map(|stuck| format!("{} {}", stuck.call.subject.key, stuck.waits_for)))

@@ -41,9 +41,10 @@ struct Entry {
     key: Vec<String>,
     what: String,
     callees: Vec<String>,
-    /// Of a handler: when it began by the clock of the runner, and its age.
+    /// Of a handler: when it began by the clock of the runner, its age, and its timeout if it has one.
     began: u64,
     ms: u32,
+    timeout: u32,
     kind: String,
     count: u32,
     code: String,
@@ -152,6 +153,7 @@ impl Runners {
                 call: Call { subject, what, began },
                 number,
                 waits_for: entry.callees(),
+                timeout: Duration::from_millis(entry.timeout.into()),
             });
         }
         let runner = hash_128(&[namespace.as_bytes(), report.runner.as_bytes()]);

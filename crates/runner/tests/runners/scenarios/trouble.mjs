@@ -112,7 +112,10 @@ const hangs = (rivetkit) => async (t) => {
 	assert.match(await clinch("actors", "inspect", "middle", key), /`take` has run for \d+ s, and waits for `take` of default\/store\//, "the inspection");
 	assert.equal((await caller.attempt("hasty", key, "take", "hang")).body.code, "action_timed_out", "a timeout");
 	assert.ok((await logged("hasty", "timeout")).includes(`\`take\` of default/store/${key}`), "the line of the timeout names the store");
-	if (t.isThorough) await until("the store in the status", async () => (await clinch("status")).includes(`actor default/store/${key} is stuck`));
+	if (t.isThorough) {
+		await until("the overdue call in the status", async () => (await clinch("status")).includes(`actor default/hasty/${key} is stuck`));
+		assert.ok(!(await clinch("status")).includes(`actor default/store/${key} is stuck`), "a call within its timeout is not stuck");
+	}
 	cluster.tell(key, "goes on");
 	assert.equal((await answer).output, traceparent, "the trace at the third hop");
 	assert.ok(!(await caller.call("front", key, "take")), "a call without a trace has none");
