@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { setTimeout as delay } from "node:timers/promises";
 import { EARLY_MS, ignore, open, rawSocket, reaches } from "./test-clients.mjs";
-import { PORT, client, relay } from "./test-harness.mjs";
+import { PORT, PRELOAD, client, relay, startRunner } from "./test-harness.mjs";
 
 /** Waits until the node lists a failure of the actor with each of these texts. Returns all that it lists. */
 async function failuresWith(id, ...texts) {
@@ -81,6 +81,11 @@ export const faults = {
     while ((await handle.read().catch(ignore)) !== 0) await delay(100);
     await assert.rejects(handle.query("SELEKT"));
     assert.deepEqual((await failuresWith(id, "SELEKT")).filter(({ what }) => what === "onSleep"), []);
+  },
+  async "a version that is no whole number is refused"() {
+    const runner = startRunner(PRELOAD, { RIVET_ENVOY_VERSION: "1.4.2" });
+    assert.equal((await runner.ended)[0], 1);
+    assert.match(runner.lines.join(), /RIVET_ENVOY_VERSION is "1.4.2"/);
   },
 };
 

@@ -65,6 +65,16 @@ export function refuseVersion(misfit) {
   process.exit(1);
 }
 
+/** Ends the process if the version of its program cannot be ranked. RivetKit takes only its first digits, and 32 bits of those. */
+export function checkProgramVersion() {
+  for (const name of ["RIVET_ENVOY_VERSION", "RIVET_NODE_VERSION"]) {
+    const version = process.env[name] || "1";
+    if (/^\s*\+?\d+\s*$/.test(version) && Number(version) < 2 ** 32) continue;
+    writeSync(2, `clinch: ${name} is ${JSON.stringify(version)}, so a later build could rank lower. Use a whole number up to ${2 ** 32 - 1}.\n`);
+    process.exit(1);
+  }
+}
+
 /**
  * @param {Native} native
  * @param {string} type

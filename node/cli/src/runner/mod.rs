@@ -75,6 +75,9 @@ impl Program {
                 "the command is missing: write `clinch runner -- node server.mjs`",
             ));
         };
+        if let Some(refusal) = warnings::wrong_version(|name| std::env::var(name).ok()) {
+            return Err(Failure::usage(refusal));
+        }
         let mut command = Command::new(program);
         command.args(arguments).env("RIVET_ENDPOINT", endpoint);
         variables::forbid_other_engine(&mut command);
@@ -156,7 +159,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     }
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let namespace = args.namespace.clone().or_else(|| variable("RIVET_NAMESPACE"));
-    for warning in warnings::of_runner(command.get_program(), variable) {
+    if let Some(warning) = warnings::of_program(command.get_program()) {
         say(&format!("warning: {warning}"));
     }
     say(&check::gateway(

@@ -1,6 +1,4 @@
 //! What `clinch runner` says about a command or a variable that will break a later deploy.
-//!
-//! Invariant: nothing here refuses a start.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -13,41 +11,51 @@ const VERSION_VARIABLES: [&str; 3] = [
     "RIVET_RUNNER_VERSION",
 ];
 
-/// The warnings for a program, and for the variables that `variable` reads.
-pub(super) fn of_runner(program: &OsStr, variable: impl Fn(&str) -> Option<String>) -> Vec<String> {
+/// The warning for a program.
+pub(super) fn of_program(program: &OsStr) -> Option<String> {
     let name = Path::new(program).file_name().unwrap_or_default();
-    let manager = PACKAGE_MANAGERS.into_iter().find(|known| name == *known);
-    let signal = manager.map(|manager| {
-        format!(
-            "{manager} may not pass SIGTERM on to your program, whose actors then get no graceful shutdown. Start the program \
-             directly, as in `clinch runner -- node server.mjs`"
-        )
-    });
-    let versions = VERSION_VARIABLES.into_iter().filter_map(|name| {
-        let (version, max) = (variable(name)?.trim().parse::<u128>().ok()?, u32::MAX);
-        (version > max.into()).then(|| {
+    let manager = PACKAGE_MANAGERS.into_iter().find(|known| name == *known)?;
+    Some(format!(
+        "{manager} may not pass SIGTERM on to your program, whose actors then get no graceful shutdown. Start the program \
+         directly, as in `clinch runner -- node server.mjs`"
+    ))
+}
+
+/// Why the version that `variable` reads is refused. RivetKit takes only its first digits, and 32 bits of those.
+pub(super) fn wrong_version(variable: impl Fn(&str) -> Option<String>) -> Option<String> {
+    VERSION_VARIABLES.into_iter().find_map(|name| {
+        let (version, max) = (variable(name)?, u32::MAX);
+        (!version.is_empty() && version.trim().parse::<u32>().is_err()).then(|| {
             format!(
-                "{name} is {version}, but RivetKit keeps only 32 bits of it, so a later build can rank lower. Use a number up to \
-                 {max}, such as that of `date +%s`"
+                "{name} is {version:?}, so a later build could rank lower. Use a whole number up to {max}, such as that of `date +%s`"
             )
         })
-    });
-    signal.into_iter().chain(versions).collect()
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn warnings(program: &str, version: &str) -> String {
-        let variable = |name: &str| (name == "RIVET_ENVOY_VERSION").then(|| version.to_owned());
-        of_runner(program.as_ref(), variable).concat()
+    #[test]
+    fn runner_warns_of_a_package_manager() {
+        assert_eq!(of_program("node".as_ref()), None);
+        assert!(
+            of_program("/usr/bin/npm".as_ref())
+                .is_some_and(|warning| warning.starts_with("npm may not pass SIGTERM"))
+        );
     }
 
     #[test]
-    fn runner_warns_of_a_package_manager_and_of_a_version_above_32_bits() {
-        assert_eq!(warnings("node", "4294967295"), "");
-        assert!(warnings("/usr/bin/npm", "1").starts_with("npm may not pass SIGTERM"));
-        assert!(warnings("node", "20270102081500").starts_with("RIVET_ENVOY_VERSION is 20270102081500, but"));
+    fn runner_refuses_a_version_that_is_no_number_of_32_bits() {
+        let is_refused = |version: &str| {
+            wrong_version(|name| (name == "RIVET_ENVOY_VERSION").then(|| version.to_owned())).is_some()
+        };
+        for version in ["", "0", "4294967295"] {
+            assert!(!is_refused(version), "{version}");
+        }
+        for version in ["1.4.2", "v3", "9d212a0e", "-1", "20270102081500"] {
+            assert!(is_refused(version), "{version}");
+        }
     }
 }
