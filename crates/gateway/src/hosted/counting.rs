@@ -126,6 +126,12 @@ impl<'a> SocketCalls<'a> {
         }
     }
 
+    /// Whether the frames of the client are actions in JSON.
+    pub(crate) fn is_json(&self) -> bool {
+        self.dialect
+            .is_some_and(|dialect| dialect.encoding == Encoding::Json)
+    }
+
     /// The client has sent a frame.
     pub(crate) fn sent(&mut self, frame: &[u8]) {
         if let Some(Ok(Incoming::Action { id, name, .. })) =

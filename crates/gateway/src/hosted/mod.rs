@@ -1,11 +1,12 @@
 //! Requests to hosted actors, whose code runs in a RivetKit process. That process speaks the protocol of clients itself, so bodies and
-//! frames pass unchanged.
+//! frames pass unchanged, except for the spelling of some JSON (`json`).
 //!
 //! Invariant: a runner sees no token of Clinch, and clients reach only the paths that they have for Rust actors.
 //! Not here: the sockets of clients and of runners (`socket`), finding and starting the actor (`clinch-runner`).
 
 pub(crate) mod counting;
 mod from_rust;
+pub(crate) mod json;
 mod request;
 mod state_edit;
 
@@ -225,14 +226,18 @@ pub(crate) fn headers_of(gateway: &Gateway, headers: &HeaderMap) -> Headers {
         .iter()
         .filter(|(name, _)| !HIDDEN.contains(&name.as_str()))
     {
-        let (name, mut value) = (name.as_str(), latin_1(value.as_bytes()));
+        let name = name.as_str();
+        let mut value = match name {
+            "x-rivet-conn-params" => json::params(value.as_bytes()),
+            _ => latin_1(value.as_bytes()),
+        };
         match name {
             "authorization" if value.contains(scoped::PREFIX) => continue,
             "authorization" if !is_valid(None) && is_valid(value.split_whitespace().last()) => continue,
             "sec-websocket-protocol" => {
                 let protocols = value.split(',').map(str::trim);
-                value = Vec::from_iter(protocols.filter(|protocol| !protocol.starts_with("rivet_token.")))
-                    .join(", ");
+                let shown = protocols.filter(|protocol| !protocol.starts_with("rivet_token."));
+                value = Vec::from_iter(shown.map(json::protocol)).join(", ");
             }
             _ => {}
         }

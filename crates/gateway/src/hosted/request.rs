@@ -6,14 +6,14 @@ use axum::body::{Body, HttpBody as _};
 use axum::extract::Request;
 use axum::response::Response;
 use bytes::Bytes;
-use clinch_runner::Upload;
+use clinch_runner::{Headers, Upload};
 use clinch_types::keyed::Idempotency;
 use clinch_types::{ActorError, HttpBody, HttpReply, code, group, limits};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::request::Parts;
 
 use super::state_edit::StateEdit;
-use super::{Hosted, counting, headers_for, path_of};
+use super::{Hosted, counting, headers_for, json, path_of};
 use crate::backend::StreamBody;
 use crate::call;
 use crate::codec::percent;
@@ -91,7 +91,7 @@ async fn pass(
     let is_raw = address.kind() == "request";
     // Before the request is executed: without a permit its response would be lost.
     let permit = is_raw.then(|| raw::stream_permit(gateway)).transpose()?;
-    let (body, _memory) = match body.size_hint().exact() {
+    let (mut body, _memory) = match body.size_hint().exact() {
         Some(len) if is_raw && len > ACTION_MAX as u64 => (streamed(gateway, body).await?, None),
         None if is_raw => (streamed(gateway, body).await?, None),
         _ => {
@@ -110,6 +110,12 @@ async fn pass(
         }
         _ => None,
     };
+    // After the key, which is for the bytes that the client has sent.
+    if let Upload::Whole(body) = &mut body
+        && matches!(address.kind(), "action" | "queue")
+    {
+        respell(body, &mut headers)?;
+    }
     // Unless the node of the runner says otherwise.
     let idempotency = key.is_some().then_some(Idempotency::Ignored);
     let watch = counting::watch(hosted, address, &mut headers);
@@ -141,6 +147,24 @@ async fn pass(
         &answered,
     );
     idempotency::tell(Ok(respond(gateway, &parts, answered?, permit)?), idempotency)
+}
+
+/// Prepares the body of an action or a message for the runner, if it is JSON.
+fn respell(body: &mut Vec<u8>, headers: &mut Headers) -> Result<(), HttpError> {
+    if headers
+        .iter()
+        .any(|(name, value)| name == "x-rivet-encoding" && value != "json")
+    {
+        return Ok(());
+    }
+    if json::keep_numbers(body) > json::DEPTH_MAX {
+        let message = format!("the body is nested more than {} levels deep", json::DEPTH_MAX);
+        return Err(HttpError::new(group::ACTOR, code::INVALID_REQUEST, message));
+    }
+    if let Some((_, length)) = headers.iter_mut().find(|(name, _)| name == "content-length") {
+        *length = body.len().to_string();
+    }
+    Ok(())
 }
 
 /// The body of a raw request: whole if it is short and there at once.

@@ -203,7 +203,7 @@ async fn run(
                 break Some(ending_of(close));
             },
             event = client.next(reads) => {
-                let (data, is_binary) = match event {
+                let (mut data, is_binary) = match event {
                     Event::Read(Some(Ok(Message::Text(text)))) => (text.as_bytes().to_vec(), false),
                     Event::Read(Some(Ok(Message::Binary(data)))) => (data.into(), true),
                     Event::Read(Some(Ok(Message::Close(frame)))) => {
@@ -216,6 +216,9 @@ async fn run(
                 };
                 rate.count();
                 calls.sent(&data);
+                if calls.is_json() {
+                    crate::hosted::json::keep_numbers(&mut data);
+                }
                 let len = data.len();
                 actor.send(Frame { data, is_binary });
                 unsent = (!actor.has_room()).then(|| client.hold(len));

@@ -8,8 +8,6 @@
 
 const NATIVE_QUIRKS = [
 	"cbor-is-json-only",
-	"json-large-integers-become-bigint",
-	"header-params-must-be-ascii",
 	"connect-error-leaks-message",
 	"concurrent-actions-unordered",
 ];
