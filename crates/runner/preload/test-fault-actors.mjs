@@ -3,6 +3,7 @@
 import { setTimeout as delay } from "node:timers/promises";
 import { actor, queue } from "rivetkit";
 import { db } from "rivetkit/db";
+import { Loop, workflow } from "rivetkit/workflow";
 
 /** Counts its users, and notes who has left. Its key says how. */
 const room = (options) => actor({
@@ -57,5 +58,24 @@ export const faultActors = {
     state: { count: 0 },
     db: db({}),
     actions: { read: (c) => c.state.count, add: (c) => ++c.state.count, query: (c, sql) => c.db.execute(sql) },
+  }),
+  nested: actor({
+    state: { steps: [] },
+    actions: { read: (c) => c.state.steps.join(" ") },
+    run: workflow(async (flow) => {
+      const step = (scope, name) => scope.step(name, async (c) => void (c ?? scope).state.steps.push(name));
+      await flow.loop({
+        name: "outer",
+        state: 0,
+        async run(outer, round) {
+          await outer.loop("inner", async (inner) => Loop.break(await step(inner, "loop")));
+          await outer.join("both", { only: { run: (branch) => step(branch, "join") } });
+          await outer.race("first", [{ name: "only", run: (branch) => step(branch, "race") }]);
+          await outer.sleep("nap", 300);
+          return round === 1 ? Loop.break(true) : Loop.continue(round + 1);
+        },
+      });
+      await step(flow, "end");
+    }),
   }),
 };

@@ -87,6 +87,13 @@ export const faults = {
     assert.equal((await runner.ended)[0], 1);
     assert.match(runner.lines.join(), /RIVET_ENVOY_VERSION is "1.4.2"/);
   },
+  async "a workflow goes on after a sleep behind nested operations"(key) {
+    const handle = client.nested.getOrCreate([key]);
+    while (!(await handle.read()).endsWith("end")) await delay(100);
+    assert.equal(await handle.read(), "loop join race loop join race end");
+    await delay(1200);
+    assert.deepEqual(await failuresWith(await handle.resolve()), []);
+  },
 };
 
 /** Each prepares an actor for the kill of its runner, and returns the check. */

@@ -3,6 +3,7 @@
 
 import { Buffer } from "node:buffer";
 import process from "node:process";
+import { dropFinishedInsides } from "./nesting.mjs";
 import { gateOf } from "./ownership.mjs";
 import { reportFailure } from "./reports.mjs";
 import { wrap } from "./wrap.mjs";
@@ -25,9 +26,25 @@ export function wrapWorkflows({ ActorContext }) {
     if (!error) return call();
     const failure = { code: "workflow.failed", record: Buffer.from(error.value).toString("base64", 0, RECORD_MAX) };
     if (!cause) return call().then(() => reportFailure(ctx, { kind: "workflow", what: "run" }, failure));
-    const seconds = Math.round(Math.min(Math.max(process.uptime() / 2, RETRY_MIN_S), RETRY_MAX_S));
-    const message = `Its workflow waits for code that fits its history, and is tried again in ${seconds} s: ${cause}`;
-    gateOf(ctx).report(message);
-    return Promise.resolve(ctx.setRunWakeAt?.(Date.now() + 1000 * seconds)).then(() => Promise.reject(new Error(message)));
+    return keepRun(ctx, cause);
   });
+}
+
+/**
+ * Ends this replay without a record of its error, and asks for another.
+ * @param {Native} ctx
+ * @param {string} cause
+ */
+async function keepRun(ctx, cause) {
+  const gate = gateOf(ctx);
+  if (cause.startsWith("Entry") && (await dropFinishedInsides(gate))) {
+    await ctx.setRunWakeAt?.(Date.now());
+    // With this code it is no failure.
+    throw Object.assign(new Error("Its workflow is replayed without the records inside finished operations"), { __type: "RivetError", group: "actor", code: "aborted" });
+  }
+  const seconds = Math.round(Math.min(Math.max(process.uptime() / 2, RETRY_MIN_S), RETRY_MAX_S));
+  const message = `Its workflow waits for code that fits its history, and is tried again in ${seconds} s: ${cause}`;
+  gate.report(message);
+  await ctx.setRunWakeAt?.(Date.now() + 1000 * seconds);
+  throw new Error(message);
 }
