@@ -49,6 +49,7 @@ pub use directory::{RunnerInfo, RunnerStatus};
 pub use eviction::Eviction;
 pub use inspect::StoredActor;
 pub use inspect::file::DatabaseFile;
+pub use inspect::retry::RetryPlan;
 pub use pools::{Pool, Pools, Serverless, check_pool_name};
 pub use protocol::{Close, Frame, Headers, bare};
 pub use runners::{ActionCodec, ClusterView, NODE_STOP_MAX, Parts, Runners};

@@ -10,15 +10,14 @@ use clinch_actor::database::SqlStatement;
 use clinch_actor::stored::{arguments_text, date_text};
 use serde_json::Value as Json;
 
+use super::retry::{self, RetryPlan};
 use super::workflow::{self, History};
 use super::{integer, schedules, short, unknown_format};
-use crate::protocol::bare::Reader;
 use crate::sql;
 
-/// The keys of the workflow's status and error, and what those of the attempts of its steps begin with.
+/// The keys of the workflow's status and error.
 const STATUS: [u8; 4] = [0x15, 3, 0x15, 1];
 const ERROR: [u8; 4] = [0x15, 3, 0x15, 3];
-const ATTEMPTS: [u8; 2] = [0x15, 4];
 
 /// See the module. All methods fail if SQLite does, or is missing.
 pub struct DatabaseFile<'a>(pub &'a Path);
@@ -98,36 +97,39 @@ impl DatabaseFile<'_> {
         Ok(is_unfinished)
     }
 
-    /// Lets a failed or cancelled workflow go on, with new attempts for its failed steps. Returns whether it had ended so.
-    pub fn retry_workflow(&self) -> Result<bool, Error> {
-        if !matches!(self.workflow_status()?.as_deref(), Some("failed" | "cancelled")) {
-            return Ok(false);
-        }
-        for row in self.rows(workflow::QUERY)? {
-            let [Value::Bytes(key), Value::Bytes(value)] = &row[..] else {
-                continue;
-            };
-            let own = key.strip_prefix(&workflow::PREFIX).unwrap_or(key);
-            if own == STATUS {
-                self.put(key, b"sleeping")?;
-            } else if own == ERROR {
-                sql::rows_in_file(
-                    self.0,
-                    "DELETE FROM _rivet_wf_kv WHERE key = ?",
-                    vec![row[0].clone()],
-                )?;
-            } else if own.starts_with(&ATTEMPTS)
-                && let [low, high, 3 | 4, rest @ ..] = &value[..]
-            {
-                // The status, the error, the number of attempts and the time of the last one become zeros.
-                let r = &mut Reader::new(rest);
-                r.optional(Reader::slice)
-                    .and_then(|_| Ok((r.u32()?, r.u64()?)))
-                    .map_err(unknown_format)?;
-                let rest = Vec::from_iter(std::iter::from_fn(|| r.u8().ok()));
-                self.put(key, &[&[*low, *high][..], &[0; 14], &rest].concat())?;
+    /// What [`DatabaseFile::retry_workflow`] would do. `None` unless the workflow has failed or was cancelled.
+    pub fn retry_plan(&self) -> Result<Option<RetryPlan>, Error> {
+        let records = Vec::from_iter(self.rows(workflow::QUERY)?.into_iter().filter_map(|row| {
+            match <[Value; 2]>::try_from(row) {
+                Ok([Value::Bytes(key), Value::Bytes(value)]) => Some((key, value)),
+                _ => None,
             }
+        }));
+        retry::plan(&records).map_err(unknown_format)
+    }
+
+    /// Lets a failed or cancelled workflow go on, with new attempts for the step that has ended it. Returns whether it had ended so.
+    pub fn retry_workflow(&self) -> Result<bool, Error> {
+        let Some(plan) = self.retry_plan()? else {
+            return Ok(false);
+        };
+        if let Some(why) = plan.refusal {
+            return Err(Error::new(
+                "workflow",
+                "cannot_resume",
+                format!("the run cannot continue: {why}"),
+            ));
         }
+        for (key, value) in &plan.writes {
+            self.put(key, value)?;
+        }
+        self.put(&[&workflow::PREFIX[..], &STATUS].concat(), b"sleeping")?;
+        let error = [&workflow::PREFIX[..], &ERROR].concat();
+        sql::rows_in_file(
+            self.0,
+            "DELETE FROM _rivet_wf_kv WHERE key = ?",
+            vec![error.into()],
+        )?;
         Ok(true)
     }
 

@@ -4,11 +4,13 @@
 //!
 //! - `client`: the side of the gateway;
 //! - `file`: a copy of the database that a command has, and may change;
+//! - `retry`: where a failed workflow continues;
 //! - `search`: the state and the workflow, outside of a turn;
 //! - `schedules`, `workflow`: RivetKit's records, in the form that the inspector has for Rust actors.
 
 mod client;
 pub(crate) mod file;
+pub(crate) mod retry;
 mod schedules;
 mod search;
 mod workflow;

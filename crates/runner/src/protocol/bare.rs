@@ -50,6 +50,11 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// The number of bytes that have been read.
+    pub(crate) fn offset(&self) -> usize {
+        self.total - self.rest.len()
+    }
+
     fn array<const N: usize>(&mut self) -> Read<[u8; N]> {
         let (bytes, rest) = self
             .rest

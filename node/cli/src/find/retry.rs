@@ -49,9 +49,21 @@ impl Plan {
     /// `None` unless the run has failed.
     async fn of(run: &Chosen<'_>) -> Outcome<Option<Self>> {
         if run.is_hosted {
-            let mut listed = run.listed.iter();
-            let has_failed = listed.any(|run| ["failed", "cancelled"].contains(&&*run.status));
-            return Ok(has_failed.then(Self::default));
+            let Some(plan) = run.hosted_plan().await? else {
+                return Ok(None);
+            };
+            if let Some(why) = plan.refusal {
+                let text = format!(
+                    "nothing was changed: {} cannot continue, because {why}. A TypeScript actor has one run, so start the work \
+                     again in a new actor",
+                    run.workflow
+                );
+                return Err(Failure::failed(visible(&text).into_owned()));
+            }
+            return Ok(Some(Self {
+                failed: plan.failed,
+                ..Self::default()
+            }));
         }
         Ok(read(&run.ask("plan").await?["plan"])?)
     }

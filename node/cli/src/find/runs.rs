@@ -3,6 +3,7 @@
 //! A Rust actor takes them through its inspector. RivetKit has no such route, so a TypeScript actor is stopped and its records are changed.
 
 use clinch_client::HttpClient;
+use clinch_runner::RetryPlan;
 use clinch_types::ActorError;
 use clinch_types::text::visible;
 use http::Method;
@@ -11,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::address::{Actor, ActorArgs};
 use crate::exit::{Failure, Outcome};
-use crate::images::edit::edit_hosted;
+use crate::images::edit::{edit_hosted, retry_plan};
 use crate::remote::Common;
 use crate::terminal::print;
 use crate::typed::{Ask as _, read};
@@ -32,7 +33,7 @@ pub(super) struct Args {
 #[derive(Deserialize)]
 pub(super) struct Run {
     name: String,
-    pub(super) status: String,
+    status: String,
 }
 
 /// The run that the arguments name.
@@ -101,6 +102,11 @@ impl Chosen<'_> {
         let path = format!("/gateway/{}/inspector/workflow/{command}", self.actor.id);
         let body = json!({ "name": self.workflow });
         self.client.request(Method::POST, &path, Some(&body)).await
+    }
+
+    /// What a retry would do in a TypeScript actor.
+    pub(super) async fn hosted_plan(&self) -> Outcome<Option<RetryPlan>> {
+        retry_plan(&self.common.remote, &self.actor.name).await
     }
 
     /// Returns whether the command has changed anything.

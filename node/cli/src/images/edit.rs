@@ -5,7 +5,7 @@
 use std::fs::File;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use clinch_runner::DatabaseFile;
+use clinch_runner::{DatabaseFile, RetryPlan};
 use clinch_shard::images::{ActorCopy, Fold, Name, Plan, Present, Reply, Step};
 use clinch_types::hosted;
 
@@ -121,6 +121,18 @@ pub(crate) async fn edit_hosted<T: Send + 'static>(
         )));
     }
     Box::pin(edit(&gateway, &name, change)).await.map_err(failure)
+}
+
+/// What a retry of the workflow of a TypeScript actor would do. It neither stops nor wakes the actor.
+pub(crate) async fn retry_plan(remote: &Remote, shown: &Name) -> Outcome<Option<RetryPlan>> {
+    let gateway = Gateway::reach(remote).await?;
+    let plan = async {
+        let name = stored_name(&gateway, shown).await?;
+        let present = fold_live(&gateway, &Wanted::exactly(name.clone()), usize::MAX).await?;
+        let database = Database::of(&copy_of(&present, name)?)?;
+        DatabaseFile(database.path()).retry_plan().map_err(explained)
+    };
+    Box::pin(plan).await.map_err(failure)
 }
 
 /// Writes all pages of an actor's database again, without its deleted rows.
