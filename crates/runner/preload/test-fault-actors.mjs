@@ -5,6 +5,11 @@ import { actor, queue } from "rivetkit";
 import { db } from "rivetkit/db";
 import { Loop, workflow } from "rivetkit/workflow";
 
+async function fail(ms, text) {
+  await delay(ms);
+  throw new Error(text);
+}
+
 /** Counts its users, and notes who has left. Its key says how. */
 const room = (options) => actor({
   options,
@@ -39,9 +44,9 @@ export const faultActors = {
       pid: () => process.pid,
       forget(c) {
         Promise.reject(Object.assign(Object.create(null), { odd: "reason" }));
-        delay(1).then(() => Promise.reject(new Error("in a timer")));
-        c.queue.next();
-        c.vars.onEnd = () => delay(300).then(() => Promise.reject(new Error("after the end")));
+        fail(1, "in a timer");
+        void (async () => void (await c.queue.next()))();
+        c.vars.onEnd = () => fail(300, "after the end");
         c.sleep();
       },
     },
