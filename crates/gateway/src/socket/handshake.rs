@@ -57,9 +57,9 @@ impl Ending {
         Self { code, reason }
     }
 
-    /// The gateway stops.
+    /// The gateway stops. Before its `Init`, a client would take a reason without a dot for final.
     pub(super) fn draining() -> Self {
-        Self::new(1001, "draining")
+        Self::new(1001, format!("{}#draining", Self::unavailable().reason))
     }
 
     /// The connection has ended, and its reason is not known any more. The client may connect again.

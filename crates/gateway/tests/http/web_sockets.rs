@@ -140,7 +140,7 @@ async fn pending_calls_are_answered_before_a_connection_ends() {
         let answer = frame(&mut socket).await;
         assert_eq!(answer["val"]["id"], json!(["$BigInt", "7"]), "{answer}");
         let ending = if stops {
-            (1001, "draining".into())
+            (1001, "guard.service_unavailable#draining".into())
         } else {
             (1000, "bye".into())
         };
@@ -377,7 +377,10 @@ async fn sockets_over_the_limit_are_asked_to_retry_and_a_stop_closes_the_others(
     );
     server.stop.cancel();
     // The reason has no dot, so clients connect again without an error for the application.
-    assert_eq!(closed(&mut first).await, (1001, "draining".into()));
+    assert_eq!(
+        closed(&mut first).await,
+        (1001, "guard.service_unavailable#draining".into())
+    );
     server.stopped().await;
 }
 

@@ -68,6 +68,8 @@ struct Tunnel {
     index: u16,
     /// Bytes from the gateway, and those that were acknowledged.
     received: (u64, u64),
+    /// Whether it has opened a connection of RivetKit's client, and not a raw WebSocket.
+    is_connection: bool,
     kind: Kind,
 }
 
@@ -139,6 +141,7 @@ impl Tunnels {
 
     fn insert(&mut self, downlink: Downlink, kind: Kind, first: Option<Input>) {
         let id = downlink.id();
+        let is_connection = matches!(&first, Some(Input::Open { path, .. }) if path.starts_with("/connect"));
         self.websockets += usize::from(matches!(kind, Kind::WebSocket { .. }));
         self.effects.routes.push((id, true));
         self.effects
@@ -150,6 +153,7 @@ impl Tunnels {
                 downlink,
                 index: 0,
                 received: (0, 0),
+                is_connection,
                 kind,
             },
         );
@@ -283,6 +287,14 @@ impl Tunnels {
         };
         let index = tunnel.index;
         self.effects.to_runner.push(ToRunner::Tunnel { id, index, input });
+    }
+
+    /// At a stop, RivetKit closes its connections without a reason. Their calls would fail without a code, and a client that has no
+    /// `Init` yet would give up.
+    pub(super) fn name_restart(&self, id: TunnelId, close: &mut Close) {
+        if close.reason.is_empty() && self.open.get(&id).is_some_and(|tunnel| tunnel.is_connection) {
+            *close = restarting();
+        }
     }
 
     /// A message of the runner.
