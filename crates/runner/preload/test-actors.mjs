@@ -15,6 +15,7 @@ import { db as drizzle } from "rivetkit/db/drizzle";
 import { workflow } from "rivetkit/workflow";
 import { faultActors } from "./test-fault-actors.mjs";
 import { perform } from "./test-programs.mjs";
+import { loadActors } from "./test-load-actors.mjs";
 import { ruleActors } from "./test-rule-actors.mjs";
 import { workActors } from "./test-work-actors.mjs";
 
@@ -619,6 +620,7 @@ const interpreter = actor({
 setup({
   use: {
     ...faultActors,
+    ...loadActors,
     ...ruleActors,
     keeping,
     keepingSteps,

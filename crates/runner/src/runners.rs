@@ -16,6 +16,7 @@ use clinch_types::{ActorError, CallError, Clock, NodeId, RegionId, WallMs, codec
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::callers::{Names, Places, Request, Sleepers};
 use crate::calls::{Calls, Subject};
@@ -362,6 +363,11 @@ impl Runners {
             self.pools.change(namespace, pool, PoolChange::Remove).await?;
         }
         Ok(())
+    }
+
+    /// For an action of a client: [`Runners::stop`] waits until the result is dropped, unless it has begun already.
+    pub fn delay_stop(&self) -> Option<TaskTrackerToken> {
+        (!self.stopping.is_cancelled()).then(|| self.actions.token())
     }
 
     /// Stops the actors of this node's runners in order, closes their sockets, and waits for the actions of its clients.

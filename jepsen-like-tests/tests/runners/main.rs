@@ -4,6 +4,7 @@
 //! `CLINCH_RUNNER_SEEDS=500` runs more seeds, and `CLINCH_REGION_SEEDS` does for the tests of regions.
 
 mod ledger;
+mod life;
 mod regions;
 mod runner;
 mod wire;

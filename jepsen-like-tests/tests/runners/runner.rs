@@ -61,6 +61,8 @@ pub(crate) struct Runner {
     last_words: Mutex<BTreeMap<String, Out>>,
     /// The commits that have begun and not ended.
     open_commits: AtomicU32,
+    /// The beginning of work that no node sees. The action `fire` sets it, and the test ends it.
+    pub(crate) firing: Mutex<Option<Instant>>,
     /// The increments that have begun.
     pub(crate) increments: AtomicU32,
     /// The staged commits that were answered.
@@ -172,7 +174,16 @@ impl Actors {
                 if read.byte() == 0 {
                     let (id, _has_generation, generation, _method) =
                         (read.text(), read.byte(), read.u32(), read.text());
-                    drop(self.inboxes[&(id, generation)].send(Some((tunnel, read.text()))));
+                    match read.text() {
+                        path if path == "/inspector/clinch-running" => {
+                            let age = runner
+                                .firing
+                                .lock()
+                                .map(|began| began.elapsed().as_millis().to_string());
+                            runner.respond(tunnel, &age.unwrap_or_default());
+                        }
+                        path => drop(self.inboxes[&(id, generation)].send(Some((tunnel, path)))),
+                    }
                 }
             }
             5 => {
@@ -215,6 +226,15 @@ impl Runner {
 
     fn send(&self, message: Out) {
         drop(self.out.lock().as_ref().map(|out| out.send(message)));
+    }
+
+    fn respond(&self, tunnel: [u8; 8], body: &str) {
+        let head = Out::default()
+            .raw([6])
+            .raw(tunnel)
+            .raw([0, 0, 0])
+            .raw(200_u16.to_le_bytes());
+        self.send(head.raw([0, 1]).data(body).raw([0]));
     }
 
     fn report(&self, broken: String) {
@@ -358,6 +378,8 @@ impl Actor {
                 self.save_at.get_or_insert(Instant::now() + SAVE_AFTER);
             }
             sleep(WORK).await;
+        } else if action.starts_with("fire") {
+            *self.runner.firing.lock() = Some(Instant::now());
         } else if action.starts_with("remind") {
             self.due = self.runner.now.load(Ordering::Relaxed) + REMIND_MS;
             self.commit().await?;
@@ -369,13 +391,7 @@ impl Actor {
                 .applied
                 .insert(self.key.clone(), self.applied.clone());
         }
-        let head = Out::default()
-            .raw([6])
-            .raw(tunnel)
-            .raw([0, 0, 0])
-            .raw(200_u16.to_le_bytes());
-        self.runner
-            .send(head.raw([0, 1]).data(self.applied.len().to_string()).raw([0]));
+        self.runner.respond(tunnel, &self.applied.len().to_string());
         Some(())
     }
 

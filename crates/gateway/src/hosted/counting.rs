@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clinch_runner::{Headers, ON_QUEUE_SEND, ON_REQUEST, Response, Source, Watch};
-use clinch_types::{ActorError, ActorId};
+use clinch_types::{ActorError, ActorId, CallError};
 use http::HeaderMap;
 use tokio::time::Instant;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::Hosted;
 use crate::backend::HostedCall;
@@ -95,6 +96,14 @@ pub(super) fn request(
     });
 }
 
+/// An action on a WebSocket that has no answer yet.
+struct Pending<'a> {
+    what: String,
+    began: Instant,
+    watch: Watch<'a>,
+    _delays_stop: Option<TaskTrackerToken>,
+}
+
 /// Counts the actions on one WebSocket.
 pub(crate) struct SocketCalls<'a> {
     gateway: &'a Gateway,
@@ -104,7 +113,7 @@ pub(crate) struct SocketCalls<'a> {
     source: Option<Source>,
     /// `None` if the socket carries no actions.
     dialect: Option<Dialect>,
-    pending: BTreeMap<u64, (String, Instant, Watch<'a>)>,
+    pending: BTreeMap<u64, Pending<'a>>,
 }
 
 impl<'a> SocketCalls<'a> {
@@ -142,7 +151,13 @@ impl<'a> SocketCalls<'a> {
             }
             let name = name[..name.floor_char_boundary(NAME_MAX)].to_owned();
             let watch = self.hosted.runners.watch(&self.hosted.actor, &name, self.source);
-            self.pending.insert(id, (name, Instant::now(), watch));
+            let call = Pending {
+                what: name,
+                began: Instant::now(),
+                watch,
+                _delays_stop: self.hosted.runners.delay_stop(),
+            };
+            self.pending.insert(id, call);
         }
     }
 
@@ -150,16 +165,33 @@ impl<'a> SocketCalls<'a> {
     pub(crate) fn received(&mut self, frame: &[u8]) {
         if let Some(dialect) = self.dialect.filter(|_| !self.pending.is_empty())
             && let Some((id, error)) = answers::of_frame(dialect.encoding, frame)
-            && let Some((what, began, watch)) = self.pending.remove(&id)
+            && let Some(call) = self.pending.remove(&id)
         {
-            watch.end(Some(self.actor), error.as_ref());
-            self.gateway.backend.count_hosted(HostedCall {
-                name: self.hosted.actor.name(),
-                actor: Some(self.actor),
-                what: &what,
-                took: began.elapsed(),
-                error: error.as_ref(),
-            });
+            self.end(call, error.as_ref());
         }
+    }
+
+    pub(crate) fn is_waiting(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
+    /// The socket ends, although its client is still there. The actions without an answer have failed.
+    pub(crate) fn cut(&mut self) {
+        let reason = "the connection was closed before the actor answered".to_owned();
+        let error = CallError::Perhaps { reason }.into_actor_error();
+        while let Some((_, call)) = self.pending.pop_first() {
+            self.end(call, Some(&error));
+        }
+    }
+
+    fn end(&self, call: Pending<'_>, error: Option<&ActorError>) {
+        call.watch.end(Some(self.actor), error);
+        self.gateway.backend.count_hosted(HostedCall {
+            name: self.hosted.actor.name(),
+            actor: Some(self.actor),
+            what: &call.what,
+            took: call.began.elapsed(),
+            error,
+        });
     }
 }

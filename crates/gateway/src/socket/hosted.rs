@@ -8,6 +8,7 @@ use clinch_runner::{ActorSocket, Close, Frame, SocketEvent};
 use futures_util::{FutureExt as _, StreamExt as _};
 use http::header::HeaderMap;
 use hyper::upgrade::OnUpgrade;
+use tokio::time::Instant;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 
@@ -192,12 +193,21 @@ async fn run(
     let mut of_client = Close::new(1006, "the client is gone");
     // A long message counts towards the memory of the node until the runner has it.
     let mut unsent = None;
+    // When the gateway stops, no frame is read any more, and running actions have until this time.
+    let mut end_at = None;
     let ending = loop {
+        if end_at.is_some() && !calls.is_waiting() && client.is_idle() {
+            break Some(Ending::draining());
+        }
         drop(unsent.take_if(|_| actor.has_room()));
-        let reads = actor.has_room() && rate.is_open();
+        let reads = actor.has_room() && rate.is_open() && end_at.is_none();
         tokio::select! {
             biased;
-            Some(lapsed) = wakes.of(Source::Interrupts, interrupts.next()) => break Some(lapsed.unwrap_or_else(Ending::draining)),
+            Some(lapsed) = wakes.of(Source::Interrupts, interrupts.next()) => match lapsed {
+                None if calls.is_waiting() => end_at = Some(Instant::now() + context.drain),
+                _ => break Some(lapsed.unwrap_or_else(Ending::draining)),
+            },
+            () = wait::until(end_at) => break Some(Ending::draining()),
             () = rate.wait() => {}
             event = actor.next() => if let Some(close) = pass_on(event, actor, client, &mut calls) {
                 break Some(ending_of(close));
@@ -230,5 +240,8 @@ async fn run(
             }
         }
     };
+    if ending.is_some() {
+        calls.cut();
+    }
     (ending, of_client)
 }

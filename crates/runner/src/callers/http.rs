@@ -159,8 +159,7 @@ impl Runners {
             headers,
             body,
         } = request;
-        let _delays_stop =
-            (path.starts_with("/action/") && !self.stopping.is_cancelled()).then(|| self.actions.token());
+        let _delays_stop = path.starts_with("/action/").then(|| self.delay_stop());
         let (body, upload) = match body {
             Upload::Whole(body) => (Some(body), None),
             Upload::Streamed(upload) => (None, Some(upload)),

@@ -5,6 +5,7 @@
 //! - `admission`: who may connect, and the first messages;
 //! - `session`: reading, writing and pings;
 //! - `moving`: which actors leave it, and when;
+//! - `running`: the work that a move waits for, as far as only the runner knows it;
 //! - `probe`: whether the JavaScript of a plain runner still runs;
 //! - `phases`: the waits of traced requests;
 //! - `actor`: the task of one actor, which runs its generations one after the other;
@@ -18,6 +19,7 @@ mod moving;
 mod phases;
 mod probe;
 mod queue;
+mod running;
 mod session;
 mod tunnels;
 

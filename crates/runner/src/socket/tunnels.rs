@@ -125,6 +125,35 @@ impl Tunnels {
             )
     }
 
+    /// Whether a stream, or a request other than an action, is open that had come by this time.
+    pub(super) fn has_other_from(&self, time: Instant) -> bool {
+        let is_other =
+            |kind: &Kind| matches!(kind, Kind::Request { is_action: false, .. } | Kind::Response(..));
+        self.open.len() > self.websockets
+            && self
+                .open
+                .values()
+                .any(|tunnel| is_other(&tunnel.kind) && tunnel.downlink.opened() <= time)
+    }
+
+    /// Sends a `GET` of the node itself, which is no tunnel. Its sender takes the response, and removes the route.
+    pub(super) fn ask(&mut self, id: TunnelId, path: &str) {
+        let head = RequestHead {
+            method: "GET".to_owned(),
+            path: path.to_owned(),
+            headers: Vec::new(),
+        };
+        let input = Input::Request {
+            to: self.recipient(),
+            head,
+            body: Some(Vec::new()),
+        };
+        self.effects.routes.push((id, true));
+        self.effects
+            .to_runner
+            .push(ToRunner::Tunnel { id, index: 0, input });
+    }
+
     /// Whether a response is being streamed, or a request has run for this long.
     pub(super) fn has_long_request(&self, long: Duration) -> bool {
         self.open.values().any(|tunnel| match tunnel.kind {

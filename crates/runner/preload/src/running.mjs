@@ -1,0 +1,93 @@
+// Knows the work that a move or a shutdown waits for: actions from any caller, firings and the steps of workflows.
+//
+// Invariant: work counts until its result may leave, or until its own timeout. What a stop cuts off is reported as a failure.
+// Not here: requests and streams, which the node knows itself; messages, which have no timeout (`receipts.mjs`).
+
+import { Buffer } from "node:buffer";
+import { setTimeout as delay } from "node:timers/promises";
+import { gateOf } from "./ownership.mjs";
+import { reportFailure } from "./reports.mjs";
+import { wrap } from "./wrap.mjs";
+/** @import { Gate } from "./gate.mjs" */
+/** @import { Callback, Native } from "./wrap.mjs" */
+
+/** @typedef {{ kind: string, what: string, began: number, timeoutMs: number }} Work */
+
+/** The request with which a node asks for the age of the oldest work, in ms. The body is empty if there is none. */
+const QUESTION = "/inspector/clinch-running";
+/** How long a shutdown also waits for work that begins after its signal, and the time between its looks. */
+const [LATER_WORK_MS, LOOK_MS] = [1000, 20];
+/** The time between two searches for work that was cut off. */
+const SWEEP_MS = 250;
+
+/** @type {Map<Gate, { ctx: Native, works: Set<Work>, stopped?: number }>} The oldest work is first. */
+const running = new Map();
+/** @type {WeakMap<Gate, number>} */
+const gracePeriods = new WeakMap();
+
+/** @type {(ctx: Native, kind: string, what: string, timeoutMs?: number) => () => void} Returns what ends the work. */
+function begin(ctx, kind, what, timeoutMs = Infinity) {
+  const [gate, work] = [gateOf(ctx), { kind, what, began: performance.now(), timeoutMs }];
+  const ofActor = running.get(gate) ?? { ctx, works: new Set() };
+  running.set(gate, ofActor);
+  ofActor.works.add(work);
+  return () => void ofActor.works.delete(work);
+}
+
+/** @type {(gate: Gate) => Work[]} */
+const workOf = (gate) => [...(running.get(gate)?.works ?? [])].filter(({ began, timeoutMs }) => performance.now() - began < timeoutMs);
+
+/** RivetKit gives up an actor at the end of its grace period, and tells no hook of that. */
+function sweep() {
+  for (const [gate, ofActor] of running) {
+    const [{ ctx }, works, now] = [ofActor, workOf(gate), performance.now()];
+    if (works.length > 0 && ctx.aborted()) ofActor.stopped ??= now;
+    if (works.length > 0 && now - (ofActor.stopped ?? now) <= (gracePeriods.get(gate) ?? 0)) continue;
+    running.delete(gate);
+    for (const work of works) reportFailure(ctx, work, { code: "actor.interrupted", cause: "its actor was stopped before it had ended" });
+  }
+}
+
+/**
+ * Notes the actions of one actor definition while they run, and answers the node's question.
+ * @param {Native} callbacks
+ * @param {number} graceMs
+ * @param {number} [timeoutMs] That of an action.
+ */
+export function noteRunningWork(callbacks, graceMs, timeoutMs) {
+  const { actions, onBeforeActionResponse, onMigrate, onRequest } = callbacks;
+  /** @type {Callback} */
+  callbacks.onMigrate = (error, payload) => onMigrate(error, payload).then(() => void gracePeriods.set(gateOf(payload.ctx), graceMs));
+  /** @type {(what: string, callback: Callback) => Callback} */
+  const noted = (what, callback) => (error, payload) => {
+    if (!payload?.ctx) return callback(error, payload);
+    const end = begin(payload.ctx, payload.scheduledFire ? "schedule" : "call", what, timeoutMs);
+    return callback(error, payload).finally(end);
+  };
+  for (const name of Object.keys(actions)) actions[name] = noted(name, actions[name]);
+  callbacks.onBeforeActionResponse &&= noted("onBeforeActionResponse", onBeforeActionResponse);
+  /** @type {Callback} */
+  const answer = async (error, payload) => {
+    if (payload?.request?.uri !== QUESTION) return onRequest(error, payload);
+    const [oldest] = workOf(gateOf(payload.ctx));
+    return { status: 200, body: Buffer.from(oldest ? `${Math.ceil(performance.now() - oldest.began)}` : "") };
+  };
+  callbacks.onRequest &&= answer;
+}
+
+/** @param {Native} native */
+export function wrapRunningWork({ ActorContext, CoreRegistry }) {
+  setInterval(sweep, SWEEP_MS).unref();
+  // Without tracing there is no span. The workflow itself ends a step at its timeout.
+  wrap(ActorContext, "startWorkflowStepSpan", (ctx, call, [name]) => {
+    const [span, end] = [call(), begin(ctx, "background", name)];
+    return { ctx: () => span?.ctx() ?? ctx, finish: (/** @type {unknown[]} */ ...outcome) => (end(), span?.finish(...outcome)) };
+  });
+  // RivetKit 3 stops all its actors at once, and first closes their connections.
+  wrap(CoreRegistry, "shutdown", async (_, call) => {
+    const last = performance.now() + LATER_WORK_MS;
+    const isBusy = () => [...running.keys()].some((gate) => workOf(gate)[0]?.began <= last);
+    while (isBusy()) await delay(LOOK_MS);
+    return call();
+  });
+}

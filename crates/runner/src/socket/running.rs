@@ -1,0 +1,102 @@
+//! Asks the preload about the work of an actor that only its runner knows: actions over connections, firings and the steps of workflows.
+//!
+//! Invariant: the answer is only a reason to delay a move, so it waits for no commit. A runner that does not know the question refuses it
+//! without calling the program, which counts as no work.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::protocol::{Output, TunnelId};
+
+/// The preload answers with the age of the oldest work in ms, or with an empty body. It leaves out work that is past its timeout.
+pub(super) const PATH: &str = "/inspector/clinch-running";
+/// For how long an answer holds.
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
+
+/// What one generation knows.
+#[derive(Clone, Copy, Default)]
+pub(super) enum RunningWork {
+    #[default]
+    Unknown,
+    Asked(TunnelId, Instant),
+    Answered {
+        at: Instant,
+        /// When the oldest work has begun.
+        oldest: Option<Instant>,
+    },
+}
+
+impl RunningWork {
+    /// Whether work may still run that had begun by this time. `ask` sends the question.
+    pub(super) fn has_any_from(&mut self, time: Instant, ask: impl FnOnce() -> TunnelId) -> bool {
+        match *self {
+            Self::Answered { at, oldest } if at.elapsed() < PAUSE => {
+                oldest.is_some_and(|began| began <= time)
+            }
+            Self::Asked(..) => true,
+            Self::Unknown | Self::Answered { .. } => {
+                *self = Self::Asked(ask(), Instant::now());
+                true
+            }
+        }
+    }
+
+    /// Whether the question has had no answer for this long, as from a runner that is blocked.
+    pub(super) fn is_silent(&self, patience: Duration) -> bool {
+        matches!(self, Self::Asked(_, at) if at.elapsed() >= patience)
+    }
+
+    /// Returns whether this message of the runner is the answer.
+    pub(super) fn take(&mut self, id: TunnelId, output: &Output) -> bool {
+        let asked = match *self {
+            Self::Asked(own, asked) if own == id => asked,
+            _ => return false,
+        };
+        let age: Option<u64> = match output {
+            Output::Response(head) if head.status == 200 => std::str::from_utf8(&head.body)
+                .ok()
+                .and_then(|text| text.parse().ok()),
+            Output::Response(_) | Output::Abort => None,
+            _ => return false,
+        };
+        let oldest = age.map(|ms| asked.checked_sub(Duration::from_millis(ms)).unwrap_or(asked));
+        let at = Instant::now();
+        *self = Self::Answered { at, oldest };
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::ResponseHead;
+
+    #[test]
+    fn running_work_delays_a_move_only_if_it_has_begun_before() {
+        let hour = Duration::from_secs(3600);
+        for (status, body, shift, delays) in [
+            (200, "0", hour, true),
+            (200, "0", Duration::ZERO, false),
+            (200, "", hour, false),
+            (401, "5", hour, false),
+        ] {
+            let time = Instant::now() + shift;
+            let mut work = RunningWork::Asked(TunnelId(1), Instant::now() + hour / 2);
+            assert!(work.has_any_from(time, || TunnelId(2)));
+            let answer = Output::Response(ResponseHead {
+                status,
+                headers: Vec::new(),
+                body: body.into(),
+                has_chunks: false,
+            });
+            assert!(!work.take(TunnelId(2), &answer));
+            assert!(work.take(TunnelId(1), &answer));
+            // The answer must not expire on a slow machine.
+            if let RunningWork::Answered { at, .. } = &mut work {
+                *at += hour;
+            }
+            assert_eq!(work.has_any_from(time, || TunnelId(2)), delays, "{status} {body}");
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Single actors that move or end, in a cluster without faults or load.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use clinch::Registry;
+use clinch::simulate::Simulate as _;
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+
+use crate::ledger::Outcome;
+use crate::runner::DAEMON;
+use crate::{Mode, NODES, Run, call, http};
+
+fn start() -> anyhow::Result<Run> {
+    let mut run = Run {
+        sim: Registry::new()
+            .simulate(1)
+            .nodes(NODES as u64)
+            .shards(2)
+            .start()?,
+        mode: Mode::Durable,
+        sought: None,
+        rng: StdRng::seed_from_u64(1),
+        ledger: Arc::default(),
+        orders: Arc::default(),
+        tasks: Default::default(),
+        runners: Default::default(),
+    };
+    run.orders.lock().stop = true;
+    run.advance(Duration::from_secs(2));
+    Ok(run)
+}
+
+/// The key of the runner and the id of the one actor, if it runs.
+fn place(run: &Run) -> Option<(String, String)> {
+    let ledger = run.ledger.lock();
+    ledger
+        .running
+        .first()
+        .map(|(_, runner, id, _)| (runner.clone(), id.clone()))
+}
+
+fn status_of(run: &mut Run, request: String) -> anyhow::Result<Option<u16>> {
+    let answer = run.at_first(|node, _| async move { http(&node, &request, "").await })?;
+    Ok(answer.map(|(status, _)| status))
+}
+
+#[test]
+fn move_waits_for_work_that_only_the_runner_knows() -> anyhow::Result<()> {
+    let mut run = start()?;
+    let fired = run.at_first(|node, ledger| async move { call(&node, &ledger, DAEMON, "fire").await })?;
+    assert!(matches!(fired, Outcome::Count(_)), "{fired:?}");
+    run.advance(Duration::from_secs(1));
+    let before = place(&run).unwrap();
+    assert_eq!(
+        status_of(&mut run, format!("POST /runners/{}/drain", before.0))?,
+        Some(200)
+    );
+    run.advance(Duration::from_secs(65));
+    run.read(DAEMON)?;
+    assert_eq!(place(&run).unwrap(), before);
+    for (runner, _) in run.runners.iter().flatten() {
+        *runner.firing.lock() = None;
+    }
+    run.advance(Duration::from_secs(1));
+    run.read(DAEMON)?;
+    assert_ne!(place(&run).unwrap(), before);
+    Ok(())
+}
