@@ -1,6 +1,7 @@
 //! Single actors that move or end, in a cluster without faults or load.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use clinch::Registry;
@@ -44,6 +45,26 @@ fn place(run: &Run) -> Option<(String, String)> {
 fn status_of(run: &mut Run, request: String) -> anyhow::Result<Option<u16>> {
     let answer = run.at_first(|node, _| async move { http(&node, &request, "").await })?;
     Ok(answer.map(|(status, _)| status))
+}
+
+#[test]
+fn destruction_starts_an_actor_that_sleeps() -> anyhow::Result<()> {
+    let mut run = start()?;
+    let starts = |run: &Run| -> u32 {
+        let runners = run.runners.iter().flatten();
+        runners
+            .map(|(runner, _)| runner.starts.load(Ordering::Relaxed))
+            .sum()
+    };
+    run.read("calm")?;
+    let (_, id) = place(&run).unwrap();
+    run.advance(Duration::from_secs(5));
+    assert_eq!(place(&run), None);
+    let (before, request) = (starts(&run), format!("DELETE /actors/{id}?namespace=default"));
+    assert_eq!(status_of(&mut run, request.clone())?, Some(200));
+    assert_eq!(starts(&run), before + 1);
+    assert_ne!(status_of(&mut run, request)?, Some(200));
+    Ok(())
 }
 
 #[test]

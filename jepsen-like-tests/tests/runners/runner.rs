@@ -63,6 +63,8 @@ pub(crate) struct Runner {
     open_commits: AtomicU32,
     /// The beginning of work that no node sees. The action `fire` sets it, and the test ends it.
     pub(crate) firing: Mutex<Option<Instant>>,
+    /// The generations that it has started.
+    pub(crate) starts: AtomicU32,
     /// The increments that have begun.
     pub(crate) increments: AtomicU32,
     /// The staged commits that were answered.
@@ -206,6 +208,7 @@ impl Actors {
                 "unstopped: a generation of {key} was replaced, and not told to stop"
             ));
         }
+        runner.starts.fetch_add(1, Ordering::Relaxed);
         let (inbox, works) = mpsc::unbounded_channel();
         self.tasks
             .spawn(Actor::new(runner.clone(), key, generation.clone()).run(works));

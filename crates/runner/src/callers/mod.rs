@@ -2,6 +2,7 @@
 //!
 //! Invariant: a tunnel is opened again only after the node of the runner has said that it had no effect.
 
+mod destroy;
 mod http;
 mod names;
 mod websocket;
@@ -26,8 +27,8 @@ use crate::directory::Wanted;
 use crate::pools::residency::Residency;
 use crate::protocol::{ResponseHead, TunnelId};
 use crate::runners::Runners;
-use crate::storage::messages::{Change, Found, Query};
-use crate::storage::{Fence, OldData, REPLACE_INPUT, SocketId, Store, ask, change, import, query};
+use crate::storage::messages::{Found, Query};
+use crate::storage::{Fence, OldData, REPLACE_INPUT, SocketId, Store, ask, import, query};
 use crate::tunnel::{Down, Open, Purpose, Tunnel};
 
 /// The code of a call that has found no runner, in the group `guard`.
@@ -195,6 +196,8 @@ struct Call<'a> {
     without_runner: Option<Instant>,
     /// Whether it has waited for a serverless runner.
     has_waited: bool,
+    /// The last generation when a destruction first found the actor without a place.
+    slept_after: Option<u32>,
 }
 
 impl Call<'_> {
@@ -326,12 +329,12 @@ impl Call<'_> {
                 None => Located::Wait("its serverless runner has not connected yet".to_owned()),
             });
         }
+        let skips_hook =
+            matches!(self.purpose, Purpose::Destroy) && Box::pin(self.cannot_run_hook(&found)).await?;
         match (&self.purpose, &found.failure) {
             (Purpose::MoveAway | Purpose::Sleep, _) => return Ok(Located::Done),
-            (Purpose::Destroy, _) if change(&runners.router, id, Change::DestroyAsleep).await? => {
-                return Ok(Located::Done);
-            }
-            (Purpose::Destroy, _) => return Ok(Located::Wait("it keeps starting".to_owned())),
+            (Purpose::Destroy, _) if skips_hook => return Box::pin(destroy::without_hook(runners, id)).await,
+            (Purpose::Destroy, _) => {}
             (_, Some(message)) if message == import::UNFINISHED => return Err(import::unfinished().into()),
             (_, Some(message)) if self.has_waited => return Err(start_failed(&actor.name, message)),
             (_, Some(_)) if self.without_runner.is_none() => drop(runners.replace_input(id, actor).await),
@@ -377,7 +380,10 @@ impl Call<'_> {
                     .map_err(|problem| start_failed(&actor.name, &problem))?,
             }
         }
-        let reason = runners.no_runner(actor, &found.pool);
+        let reason = match self.purpose {
+            Purpose::Destroy => destroy::no_runner(actor, &found.pool),
+            _ => runners.no_runner(actor, &found.pool),
+        };
         match self.without_runner.get_or_insert_with(Instant::now).elapsed() >= RUNNER_WAIT {
             true => Err(ActorError::new(group::GUARD, NO_RUNNER, reason).into()),
             false => Ok(Located::Wait(reason)),
@@ -403,6 +409,7 @@ impl Runners {
             purpose,
             without_runner: None,
             has_waited: false,
+            slept_after: None,
         }
     }
 
@@ -495,7 +502,7 @@ impl Runners {
         self.start(actor).await
     }
 
-    /// Destroys an actor. If it runs, it is stopped first, so that its hook runs.
+    /// Destroys an actor. One that sleeps is started first, so that its hook runs.
     ///
     /// # Errors
     /// As any call.
