@@ -1,8 +1,9 @@
-// The actors of test-running.mjs.
+// The actors of test-running.mjs and test-overload.mjs.
 
 import { existsSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
 import { actor, queue } from "rivetkit";
+import { db } from "rivetkit/db";
 import { workflow } from "rivetkit/workflow";
 
 async function untilAllowed(key) {
@@ -26,4 +27,19 @@ const working = (options) => actor({
   },
 });
 
-export const loadActors = { working: working({}), hurried: working({ actionTimeout: 1500 }), graceless: working({ sleepGracePeriod: 300 }) };
+const insert = (c) => c.db.transaction((tx) => tx.execute("INSERT INTO orders VALUES (1)").then(() => true));
+
+const ordering = actor({
+  state: { paid: 0 },
+  db: db({ onMigrate: async (sql) => void (await sql.execute("CREATE TABLE IF NOT EXISTS orders (n)")) }),
+  actions: {
+    read: (c) => c.db.transaction(async (tx) => (await tx.execute("SELECT count(*) AS n FROM orders"))[0].n),
+    block: (c) => c.db.transaction(() => untilAllowed(c.key[0])),
+    order: insert,
+    payAndOrder: (c) => (c.state.paid++, insert(c)),
+    planAndOrder: (c) => (void c.schedule.after(3_600_000, "read"), insert(c)),
+    waitAndOrder: (c) => delay(1).then(() => insert(c)),
+  },
+});
+
+export const loadActors = { working: working({}), hurried: working({ actionTimeout: 1500 }), graceless: working({ sleepGracePeriod: 300 }), ordering };
