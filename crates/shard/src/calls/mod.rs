@@ -19,12 +19,14 @@ mod unfinished;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clinch_types::keyed::Progress;
 use clinch_types::{
     ActorError, ActorId, CallError, CallNames, CallReply, Reaction, RequestId, SessionId, WallMs, codec,
     group, planted, wire,
 };
+use tokio::time::Instant;
 
 use crate::calls::dedup::{Dedup, Known};
 use crate::calls::rejections::{RejectionRecord, Rejections};
@@ -36,6 +38,8 @@ use crate::{PendingCall, Release, ReplyTo};
 
 /// Expired records that may wait for the next batch. Above this number, a tick writes their deletion.
 const GARBAGE_MAX: usize = 4096;
+/// See [`Calls::is_abandoned`].
+const ABANDONED_AFTER: Duration = Duration::from_secs(1);
 
 /// The calls of a shard in one epoch.
 #[derive(Default)]
@@ -227,6 +231,16 @@ impl Calls {
             self.named.answered(content);
         }
         others
+    }
+
+    /// Whether a client in this process has stopped waiting for a call that has been queued for long. The network does not tell that.
+    /// A call that was sent just before its client left still runs.
+    pub(crate) fn is_abandoned(&self, call: &PendingCall, now: Instant) -> bool {
+        now.saturating_duration_since(call.arrived) >= ABANDONED_AFTER
+            && matches!(&call.reply, ReplyTo::Local(caller) if caller.is_closed())
+            && call.send.is_none()
+            && !call.is_of_actor
+            && self.pending.get(&call.request).is_none_or(Vec::is_empty)
     }
 
     /// Number of calls with a request number that wait for their answer.

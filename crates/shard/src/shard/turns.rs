@@ -208,7 +208,7 @@ impl Shard {
 
     pub(super) fn start_action(&mut self, id: ActorId, call: PendingCall, index: usize, args: Bytes) {
         let now = Instant::now();
-        if call.deadline <= now {
+        if call.deadline <= now || self.calls.is_abandoned(&call, now) {
             let reason = "the call's time was up while it waited for its actor".into();
             let shard = self.context.id;
             return self.answer(call, Err(CallError::Unavailable { shard, reason }));

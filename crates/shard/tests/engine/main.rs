@@ -1,5 +1,6 @@
 //! The rules of actors, tested on one shard without a cluster. Time is paused, so no test waits for it.
 
+mod abandoned;
 mod background;
 mod carried;
 mod changed_code;
