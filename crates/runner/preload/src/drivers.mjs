@@ -6,6 +6,7 @@
 
 import { AsyncResource } from "node:async_hooks";
 import Module from "node:module";
+import { noteChange } from "./attempts.mjs";
 import { admitted, handlers } from "./handler.mjs";
 import { beforeQuery } from "./senders.mjs";
 import { wrap } from "./wrap.mjs";
@@ -42,7 +43,10 @@ const kindOf = (upkeep, text) => (upkeep.test(text) ? "upkeep" : "query");
  */
 function admit(call, kind, refuse = (error) => Promise.reject(error)) {
   const handler = admitted.getStore() === PASSED ? undefined : handlers.getStore();
-  const run = () => admitted.run(PASSED, call);
+  const run = () => {
+    if (kind === "query") noteChange();
+    return admitted.run(PASSED, call);
+  };
   let batch = handler && batches.get(handler);
   if (batch?.isOpen) batch.hasLaterQuery ||= kind !== "upkeep";
   else {

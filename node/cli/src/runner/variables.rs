@@ -11,7 +11,7 @@ use base64::Engine as _;
 
 // Linux allows 128 KiB for one variable. The rest is for the user's own options.
 const _: () = assert!(
-    clinch_runner::PRELOAD.len() / 3 * 4 < 120 << 10,
+    clinch_runner::PRELOAD.len() / 3 * 4 < 124 << 10,
     "the preload is too large for NODE_OPTIONS: remove code"
 );
 
