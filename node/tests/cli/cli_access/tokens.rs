@@ -269,7 +269,9 @@ fn inspector_tokens_are_revoked_together_and_are_not_listed() {
     };
     let old = inspector();
     assert_eq!(act(&old), 200);
-    assert!(node[0].stderr().contains("who=\"inspector token\""));
+    wait_until("the call is in the log", || {
+        node[0].stderr().contains("who=\"inspector token\"").then_some(())
+    });
     assert_eq!(admin.json("tokens ls"), json!({ "tokens": [], "closed": false }));
     assert!(
         admin
