@@ -28,6 +28,8 @@ const LOOK: Duration = Duration::from_millis(50);
 const NODE_LOOK: Duration = Duration::from_secs(1);
 /// How long a runner may take to end, besides the grace periods of its actors.
 const STOP_MAX: Duration = Duration::from_secs(35);
+/// How long it may wait for its running work, before it tells its node that it stops.
+const WORK_MAX: Duration = Duration::from_secs(600);
 
 /// See the module.
 pub(crate) struct Supervisor {
@@ -247,7 +249,10 @@ impl Supervisor {
 
     /// Returns when the runners have had enough time to end.
     async fn patience(&self) {
-        let is_stopping = |runner: &RunnerView| runner.status == RunnerState::Draining && runner.actors != 0;
+        let began = tokio::time::Instant::now();
+        let is_stopping = |runner: &RunnerView| {
+            runner.actors != 0 && (runner.status == RunnerState::Draining || began.elapsed() < WORK_MAX)
+        };
         tokio::time::sleep(NODE_LOOK).await;
         while self.listed().await.iter().flatten().any(is_stopping) {
             tokio::time::sleep(NODE_LOOK).await;

@@ -12,10 +12,13 @@ async function untilEffects(services, wanted) {
 }
 
 export async function quietDay({ cluster, services, fleet }) {
-	await cluster.gateway.call("report", "sales", "render", DRIVERS);
-	await until("the end of the job", () => cluster.seen("sales", "is rendered") || fleet.crashes.length > 0);
-	const written = (await services.effects()).filter((effect) => effect.startsWith("sales "));
-	assert.equal(written.sort(), DRIVERS.map((driver) => `sales ${driver}`).sort(), "the writes of a job that outlasts its actor");
+	// The second job changes the state of an actor that has stopped, so nothing may leave it.
+	const jobs = { sales: false, stock: true };
+	for (const [key, countsPages] of Object.entries(jobs)) await cluster.gateway.call("report", key, "render", DRIVERS, countsPages);
+	await until("the end of the jobs", () => Object.keys(jobs).every((key) => cluster.seen(key, "is rendered")) || fleet.crashes.length > 0);
+	const written = (await services.effects()).filter((effect) => effect.split(" ")[0] in jobs);
+	const writers = fleet.isPlain ? Object.keys(jobs) : ["sales"];
+	assert.equal(written.sort(), writers.flatMap((key) => DRIVERS.map((driver) => `${key} ${driver}`)).sort(), "the writes of jobs that outlast their actors");
 }
 
 // The key of each actor of the campaign is the name of its type.

@@ -107,10 +107,13 @@ export const report = actor({
 	state: { pages: 0 },
 	options: { sleepTimeout: 500, sleepGracePeriod: 500 },
 	actions: {
-		render(c, drivers) {
+		render(c, drivers, countsPages) {
 			const [key] = c.key;
 			const paginate = async () => {
-				for (let page = 0; page < 8; page++) c.state.pages += await delay(500, 1);
+				for (let page = 0; page < 8; page++) {
+					await delay(500);
+					if (countsPages) c.state.pages++;
+				}
 			};
 			const publish = () => Promise.allSettled(drivers.map((driver) => record(driver, `${key} ${driver}`)));
 			c.waitUntil(paginate().then(publish, publish).then(() => witness(key, "is rendered")));
