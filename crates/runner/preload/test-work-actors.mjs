@@ -35,6 +35,10 @@ const effects = {
   refusal() {
     throw new UserError("no");
   },
+  overload() {
+    // As a call of an actor in another process throws it.
+    throw new UserError("it has not run", { code: "actor_overloaded" });
+  },
   async kill(c) {
     console.log(`at kill ${c.key[0]}`);
     if (TO_BE_KILLED) await delay(600_000);

@@ -81,6 +81,7 @@ export const work = {
   "a completable message keeps its place": keepsItsPlace("careful"),
   "a message is set aside": isSetAside("looping"),
   "a completable message is set aside": isSetAside("careful"),
+  "a schedule is kept after the overload of another runner's actor": isRetried("overload"),
   async "a schedule is done after a UserError"(key) {
     const { handle, id } = await open("planner", key);
     await handle.plan({ effect: "refusal", failures: 1 });

@@ -12,6 +12,9 @@ use crate::codec::cbor::{self, CborError, rewrite};
 /// The conversions that [`clinch_runner::Runners`] needs for calls from Rust.
 pub const ACTION_CODEC: ActionCodec = ActionCodec { request, result };
 
+/// Errors of the preload. RivetKit passes on only the group `user`, which would end a Rust step or schedule as a refusal of the program.
+const OF_PRELOAD: [&str; 3] = ["actor_overloaded", "queue_not_declared", "state_too_large"];
+
 fn request(action: &str, args: &[u8]) -> Result<Request, ActorError> {
     let args = rewrite::arguments(Cow::Borrowed(args));
     let args = rewrite::outbound(&args, false);
@@ -63,13 +66,35 @@ fn result(status: u16, body: &[u8]) -> Result<Vec<u8>, ActorError> {
     cbor::json::write(body, &mut json).map_err(unreadable)?;
     let error: Value = serde_json::from_slice(&json).unwrap_or_default();
     let text = |name: &str, usual: &str| error[name].as_str().unwrap_or(usual).to_owned();
+    let (mut error_group, error_code) = (text("group", group::INTERNAL), text("code", code::INTERNAL_ERROR));
+    if error_group == group::USER && OF_PRELOAD.contains(&error_code.as_str()) {
+        group::INTERNAL.clone_into(&mut error_group);
+    }
     Err(ActorError {
-        group: text("group", group::INTERNAL),
-        code: text("code", code::INTERNAL_ERROR),
+        group: error_group,
+        code: error_code,
         message: text("message", "the actor has failed"),
         metadata: value("metadata")
             .ok()
             .flatten()
             .filter(|_| !error["metadata"].is_null()),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_of_the_preload_is_no_refusal_of_the_program() {
+        for (name, expected) in [("actor_overloaded", group::INTERNAL), ("sold_out", group::USER)] {
+            let mut body = Vec::new();
+            cbor::head(&mut body, cbor::MAP, 2);
+            for text in ["group", "user", "code", name] {
+                cbor::text(&mut body, text);
+            }
+            let error = result(400, &body).unwrap_err();
+            assert_eq!((error.group.as_str(), error.code.as_str()), (expected, name));
+        }
+    }
 }

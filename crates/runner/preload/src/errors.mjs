@@ -13,8 +13,8 @@ const STACK_MAX = 8192;
 const CAUSES_MAX = 16;
 /** The most characters of the causes in a report, and of their stacks. */
 const REPORTED_MAX = 4000;
-/** The codes of the preload's own errors. They have the group of a `UserError`, but are no decision of the program. */
-const ownCodes = new Set();
+/** The codes of the preload's own errors, in any process. They have the group of a `UserError`, but are no decision of the program. */
+const OWN_CODES = /** @type {const} */ (["actor_overloaded", "node_too_old", "not_a_retry", "queue_not_declared", "state_too_large", "transaction_left_open"]);
 
 /**
  * Logs and reports an exception that no caller is told of.
@@ -60,7 +60,7 @@ export function describe(thrown) {
     // It has a form that is not known here.
   }
   const isAbort = (group === "actor" && code === "aborted") || thrown?.cause?.name === "AbortError";
-  return { code: `${group}.${code}`, cause: cut(String(message), REPORTED_MAX), isAbort, isRefusal: group === "user" && !ownCodes.has(code) };
+  return { code: `${group}.${code}`, cause: cut(String(message), REPORTED_MAX), isAbort, isRefusal: group === "user" && !OWN_CODES.some((own) => own === code) };
 }
 
 /**
@@ -120,10 +120,9 @@ function logException(who, ctx, event) {
 
 /**
  * An error in the form in which RivetKit's native module passes its text on to a client. It hides the text of other groups.
- * @param {string} code
+ * @param {typeof OWN_CODES[number]} code
  * @param {string} message
  */
 export function errorForCaller(code, message) {
-  ownCodes.add(code);
   return new Error(ERROR_PREFIX + JSON.stringify({ group: "user", code, message, public: true }));
 }
