@@ -55,6 +55,7 @@ export const faultActors = {
   }),
   room: room({}),
   hibernatingRoom: room({ canHibernateWebSocket: true }),
+  doorman: actor({ db: db({}), onConnect: (c) => c.db.execute("SELECT 1"), onDisconnect() {}, actions: { read: () => 0 } }),
   hoarder: actor({
     state: { text: "" },
     actions: { read: (c) => c.state.text.length, fill: (c, length) => void (c.state.text = "x".repeat(length)) },

@@ -57,10 +57,12 @@ export const faults = {
     }
   },
   async "an HTTP call whose onConnect changes nothing costs no commit"(key) {
-    const { handle, id } = await open("room", key);
-    const before = relay.commits(id);
-    for (let i = 0; i < 5; i++) await handle.read();
-    assert.equal(relay.commits(id), before);
+    for (const type of ["room", "doorman"]) {
+      const { handle, id } = await open(type, key);
+      const before = relay.commits(id);
+      for (let i = 0; i < 5; i++) await handle.read();
+      assert.equal(relay.commits(id), before);
+    }
   },
   async "a state that is too large is refused and undone"(key) {
     const { handle, id } = await open("hoarder", key);

@@ -37,6 +37,7 @@ const ordering = actor({
     block: (c) => c.db.transaction(() => untilAllowed(c.key[0])),
     order: insert,
     payAndOrder: (c) => (c.state.paid++, insert(c)),
+    orderAndPay: (c) => Promise.all([insert(c), delay(1).then(() => c.state.paid++)]),
     planAndOrder: (c) => (void c.schedule.after(3_600_000, "read"), insert(c)),
     waitAndOrder: (c) => delay(1).then(() => insert(c)),
   },

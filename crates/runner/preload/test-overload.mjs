@@ -32,6 +32,7 @@ const leaving = (action, rows) => async (key) => {
 export const overload = {
   "a call whose caller has gone does not begin its transaction": leaving("order", 2),
   "a call that has changed the state goes on without its caller": leaving("payAndOrder", 4),
+  "a call that changes the state while it waits goes on without its caller": leaving("orderAndPay", 4),
   "a call that has made a schedule goes on without its caller": leaving("planAndOrder", 4),
   "a call that has awaited something goes on without its caller": leaving("waitAndOrder", 4),
 

@@ -21,6 +21,9 @@ const effects = {
   "a wait beside the change of another call": () => delay(700),
   state: (c) => c.state.count++,
   "kept reference": (c) => c.vars.kept.count++,
+  "a branch that outlives the error": (c) => void delay(300).then(() => c.state.count++),
+  "a transaction that outlives the error": (c) => void c.db.transaction((tx) => delay(300).then(() => tx.execute("INSERT INTO items VALUES (1)"))),
+  overfill: (c) => (c.state.text = "x".repeat(16 << 20)),
   kv: (c) => c.kv.put("a", "b"),
   sql: (c) => c.db.execute("INSERT INTO items VALUES (1)"),
   transaction: (c) => c.db.transaction((tx) => tx.execute("INSERT INTO items VALUES (1)")),
@@ -52,7 +55,7 @@ async function work(c, job, fire) {
   const count = log.filter((one) => one.name === name).length;
   if (count > 1) console.log(`at retry ${c.key[0]}`);
   const fails = count <= failures;
-  if (fails || effect === "kill") await effects[effect](c, job);
+  if (fails || effect === "kill" || effect === "overfill") await effects[effect](c, job);
   if (fails) throw new Error(`${name} has failed`);
 }
 

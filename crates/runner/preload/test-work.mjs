@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { setTimeout as delay } from "node:timers/promises";
-import { open, reaches } from "./test-clients.mjs";
+import { ignore, open, reaches } from "./test-clients.mjs";
 import { PORT, client, line, relay } from "./test-harness.mjs";
 
 /** Longer than the delay of the first retry. */
@@ -49,7 +49,8 @@ const isListed = (effect) => async (key) => {
   assert.equal(await names(handle), "job");
 };
 
-const CHANGES = ["state", "kept reference", "kv", "sql", "transaction", "schedule", "message", "call", "fetch", "unanswered fetch", "request", "socket"];
+const CHANGES = ["state", "kept reference", "kv", "sql", "transaction", "schedule", "message", "call", "fetch", "unanswered fetch", "request", "socket"]
+  .concat("a branch that outlives the error", "a transaction that outlives the error");
 const NO_CHANGES = ["reads", "refused fetch", "refused request", "a wait beside the change of another call"];
 
 const keepsItsPlace = (type) => async (key) => {
@@ -74,7 +75,23 @@ const isSetAside = (type) => async (key) => {
   await tidied(handle);
 };
 
+/** Its job is listed after one attempt, and the next one runs. */
+const goesOn = (type, job, text) => async (key) => {
+  const { handle, id } = await open(type, key);
+  const add = (one) => (type === "planner" ? handle.plan(one) : handle.send("jobs", one));
+  // Its answer may share the save that fails.
+  await add({ name: "a", ...job }).catch(ignore);
+  assert.match((await listed(id))[0].message, text);
+  await add({ name: "b" });
+  assert.equal(await names(handle, 2), "a b");
+  await tidied(handle);
+};
+
 export const work = {
+  ...Object.fromEntries(["planner", "looping", "careful"].map((type) => [`work that overfills the state is listed: ${type}`, goesOn(type, { effect: "overfill" }, /at most 16777216/)])),
+  ...Object.fromEntries(["looping", "careful"].map((type) => [
+    `a message is listed after a branch that outlives the error: ${type}`, goesOn(type, { effect: "a branch that outlives the error", failures: 1 }, /attempt 1 had changed/),
+  ])),
   ...Object.fromEntries(NO_CHANGES.map((effect) => [`a schedule is retried after: ${effect}`, isRetried(effect)])),
   ...Object.fromEntries(CHANGES.map((effect) => [`a schedule is listed after: ${effect}`, isListed(effect)])),
   "a message keeps its place": keepsItsPlace("looping"),

@@ -104,10 +104,15 @@ export function noteRequest(method = "GET") {
  * @param {Native} http
  * @param {symbol} author The property of a native object that names its handler.
  */
-export function wrapAttempts({ Kv, Queue, Schedule }, { ClientRequest }, author) {
+export function wrapAttempts({ ConnHandle, Kv, Queue, Schedule }, { ClientRequest }, author) {
   for (const [type, names] of [[Kv, KV_WRITES], [Queue, "enqueueAndWait reset send"], [Schedule, SCHEDULE_WRITES]]) {
     wrap(type, names, (store, call) => (noteChange(store[author]), call()));
   }
+  wrap(ConnHandle, "setState", (_, call) => {
+    // The state of a new connection ends with it, so `onDisconnect` has nothing to undo.
+    if (handlers.getStore()?.what !== "onConnect") noteChange();
+    return call();
+  });
   wrap(Schedule, "after at", (_, call, [, action]) => {
     const handler = handlers.getStore();
     if (handler?.attempt && handler.what === action) handler.attempt.hasSuccessor = true;

@@ -4,6 +4,7 @@
 
 import { Buffer } from "node:buffer";
 import { setTimeout as delay } from "node:timers/promises";
+import { Attempt } from "./attempts.mjs";
 import { handlers } from "./handler.mjs";
 import { gateOf } from "./ownership.mjs";
 /** @import { Gate } from "./gate.mjs" */
@@ -58,9 +59,6 @@ const allRows = new WeakMap();
 /** @type {(gate: Gate) => Rows} */
 const rowsOf = (gate) => allRows.get(gate) ?? /** @type {Rows} */ (allRows.set(gate, new Rows()).get(gate));
 
-/** @type {(gate: Gate) => number} */
-const editsOf = (gate) => (gate.findChange(), gate.edits);
-
 /** @type {(key: string, row: string) => Native} */
 function closedConnection(key, row) {
   const [params, state] = row.split(" ").map((hex) => Buffer.from(hex, "hex"));
@@ -113,7 +111,7 @@ export function withLostConnections({ onMigrate, onBeforeActorStart, onConnect, 
       const [rows, isSocket] = [rowsOf(gate), "sec-websocket-key" in (payload.request?.headers ?? {})];
       if (isSocket) await rows.store(gate, payload.conn);
       if (!onConnect) return;
-      const edits = editsOf(gate);
+      const attempt = (handler.attempt = new Attempt(handler));
       try {
         await onConnect(error, payload);
       } catch (thrown) {
@@ -121,8 +119,9 @@ export function withLostConnections({ onMigrate, onBeforeActorStart, onConnect, 
         rows.release(payload.conn);
         throw thrown;
       }
+      await handler.statements;
       // A row for each HTTP call would cost two commits.
-      if (isSocket || handler.statements || handler.hasSent || editsOf(gate) !== edits) await rows.store(gate, payload.conn);
+      if (isSocket || handler.hasSent || gate.transactions.of(handler) || (await attempt.hasChanged())) await rows.store(gate, payload.conn);
     },
     onDisconnectFinal: disconnect,
   };

@@ -14,7 +14,7 @@ import { wellFormed } from "./reports.mjs";
 import { askNode } from "./serving.mjs";
 import { words, wrap } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
-/** @import { Handler } from "./handler.mjs" */
+/** @import { Worker } from "./retries.mjs" */
 /** @import { Statement } from "./own-writes.mjs" */
 /** @import { Callback, Native } from "./wrap.mjs" */
 
@@ -28,7 +28,7 @@ const CBOR_NULL = 0xf6;
 
 /**
  * The statements that store failed work until the node has it.
- * @param {Handler} handler
+ * @param {Worker} handler
  * @param {{ name: string, data: string, fire?: Native }} work The action or queue, and the arguments or the body in hex.
  * @param {{ code: string, cause: string, count: number, hasChanged: boolean }} failure
  * @returns {Statement[]}

@@ -3,6 +3,7 @@
 // Invariant: a call is refused only before it has done anything: at its start, or at a transaction with which it begins.
 
 import process from "node:process";
+import { Attempt } from "./attempts.mjs";
 import { errorForCaller } from "./errors.mjs";
 import { handlers } from "./handler.mjs";
 import { gateOf } from "./ownership.mjs";
@@ -28,6 +29,8 @@ const loads = new WeakMap();
 const calls = new WeakMap();
 /** @type {Map<Handler | undefined, { call: Call, edits: number }>} The calls that have just begun, and have neither written nor waited. */
 const fresh = new Map();
+/** @type {WeakSet<any>} The handlers of those that have only asked for a transaction since. */
+const droppable = new WeakSet();
 
 /** @param {Gate} gate */
 function loadOf(gate) {
@@ -77,24 +80,33 @@ export const withoutAbandoned = (callbacks) => withActions(callbacks, (action) =
   return action(error, payload);
 });
 
-/** @param {Native} native */
+/** @param {Handler | undefined} handler */
+function noteAction(handler) {
+  fresh.delete(handler);
+  droppable.delete(handler);
+}
+
+/** @param {Native} native Must run around the input gate, where transactions wait. */
 export function wrapOverload({ ActorContext, ConnHandle, JsNativeDatabase, Kv, Queue, Schedule }) {
   /** @type {(self: Native, beginTransaction: () => Promise<Native>) => Promise<Native>} */
   const begin = async (_, beginTransaction) => {
     const handler = handlers.getStore();
     if (!handler) return beginTransaction();
     const [{ gate }, first, load] = [handler, fresh.get(handler), loadOf(handler.gate)];
-    fresh.delete(handler);
+    noteAction(handler);
     const isFirst = load.transactions > 0 && first && !handler.statements && !gate.findChange() && gate.edits === first.edits;
+    // The call may do more while it waits.
+    const attempt = isFirst ? (handler.attempt ??= new Attempt(handler)) : undefined;
+    if (isFirst) droppable.add(handler);
     load.transactions++;
     const transaction = await beginTransaction().finally(() => load.transactions--);
-    if (!isFirst || handler.hasSent || !hasLeft(first.call)) return transaction;
+    if (!isFirst || !droppable.has(handler) || attempt?.isChanged || handler.hasSent || !hasLeft(first.call)) return transaction;
     await transaction.rollback();
     throw dropped();
   };
   wrap(JsNativeDatabase, "beginTransaction", begin);
   wrap(ActorContext, "beginStateTransaction", begin);
   for (const [type, names] of [[ActorContext, "broadcast"], [ConnHandle, "send"], [Kv, KV_WRITES], [Queue, "send"], [Schedule, SCHEDULE_WRITES]]) {
-    wrap(type, names, (_, call) => (fresh.delete(handlers.getStore()), call()));
+    wrap(type, names, (_, call) => (noteAction(handlers.getStore()), call()));
   }
 }

@@ -14,7 +14,7 @@ import { FAILED, FIRING, MESSAGE, SCHEDULE, SECRET, SQL, TRIES } from "./own-sql
 import { commit } from "./own-writes.mjs";
 import { GATE, adopt, gateOf } from "./ownership.mjs";
 import { restartRun } from "./restarts.mjs";
-import { keepWork } from "./retries.mjs";
+import { keepWork, lateChange } from "./retries.mjs";
 import { features } from "./versions.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
@@ -50,6 +50,7 @@ export async function restoreReceipts(gate) {
  * @param {string[]} receipts
  */
 function forget(gate, receipts) {
+  for (const receipt of receipts) gate.openWork.delete(receipt);
   gate.forgotten.push(...receipts, ...receipts.filter((receipt) => gate.tries.delete(receipt)).map((receipt) => TRIES + receipt));
   // Those that come during one commit share the next.
   const begin = () => {
@@ -136,7 +137,7 @@ async function keepAndRestart(handler, receipts, thrown) {
  * @param {Gate} gate
  * @param {Promise<T>} step
  */
-function withReceipts(gate, step) {
+export function withReceipts(gate, step) {
   gate.receiptSteps++;
   return step.finally(() => gate.receiptSteps--);
 }
@@ -196,7 +197,7 @@ async function receive(handler, { names, timeoutMs, completable }, take) {
     if (gate.transactions.of(handler)) keepIfUndone(handler);
     else await settle(gate, takeFinished(handler, names, lap?.key));
     if (!completable && gate.ctx) await keepMessages(gate);
-    result = await withReceipts(gate, take());
+    result = await withReceipts(gate, takeUnspoilt(handler, take));
   } catch (error) {
     // The stop has found it idle. Otherwise a first message from another queue would come again after a deploy.
     if (isAborted(gate) && timeoutMs === undefined) void settle(gate, takeMessageReceipts(handler, ({ isOfLoop }) => !isOfLoop));
@@ -209,11 +210,35 @@ async function receive(handler, { names, timeoutMs, completable }, take) {
   if (messages.length === 0) return result;
   if (!handler.fire && !handler.messages?.size && !handler.uncompleted?.size) handler.attempt = new Attempt(handler);
   if (completable && handler.isLasting && handler.isRunning && !gate.isWorkflow) for (const message of messages) (handler.uncompleted ??= new Set()).add(MESSAGE + message.id());
+  if (handler.isRunning && !gate.isWorkflow && (handler.isLasting || !completable)) {
+    for (const message of messages) gate.openWork.set(MESSAGE + message.id(), { gate, attempt: handler.attempt });
+  }
   if (completable) return result;
   // For a timer or a listener, nothing says when its work is done.
   if (!handler.isRunning && !handler.isReplaced) await discard(gate, messages.map((message) => MESSAGE + message.id()));
   else for (const message of messages) (handler.messages ??= new Map()).set(MESSAGE + message.id(), { name: message.name(), isOfLoop: handler.hasLoops, lap });
   return result;
+}
+
+/**
+ * Takes messages, and lists those as failed whose last attempt has changed something after its error.
+ * @param {Handler} handler
+ * @param {() => Promise<Native>} take
+ * @returns {Promise<Native>}
+ */
+async function takeUnspoilt(handler, take) {
+  const [{ gate }, result] = [handler, await take()];
+  // Nothing can be committed beside a transaction.
+  if (gate.tries.size === 0 || !result || gate.transactions.of(handler)) return result;
+  const all = [result].flat();
+  const left = [];
+  for (const message of all) {
+    const late = lateChange(gate, MESSAGE + message.id());
+    if (late) await keepWork(late.worker, [MESSAGE + message.id()], late.thrown);
+    else left.push(message);
+  }
+  if (left.length === all.length) return result;
+  return left.length > 0 ? left : takeUnspoilt(handler, take);
 }
 
 /**
@@ -276,6 +301,7 @@ function completeMessage(gate, id, complete) {
   const remove = async () => {
     if (isUndone()) gate.fail("it has completed a queue message inside an SQL transaction that was rolled back. Use c.db.transaction()");
     if (gate.failure) throw gate.failure;
+    gate.openWork.delete(MESSAGE + id);
     const result = await gate.database.runOwn(complete);
     if (gate.mayKeepMessages || gate.tries.has(MESSAGE + id)) await forget(gate, [MESSAGE + id]);
     return result;

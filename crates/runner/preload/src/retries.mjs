@@ -18,7 +18,10 @@ import { commit, query, reschedule } from "./own-writes.mjs";
  * @property {number} count Its failed attempts.
  * @property {number} [at] When the retry is due.
  * @property {object} [fire] What its action got at the first attempt. Programs make keys of that.
+ * @property {{ worker: Worker, thrown: unknown }} [last] Its last attempt, if this generation has made that. Parallel branches outlive its error.
  */
+
+/** @typedef {{ gate: Gate, attempt?: Attempt, fire?: object }} Worker A handler, as it was during one attempt. */
 
 const SCHEDULE_RETRIES = 12;
 const MESSAGE_RETRIES = 6;
@@ -27,7 +30,7 @@ const MESSAGE_RETRIES = 6;
 export const delayAfter = (failures) => 1000 * 2 ** failures;
 
 /**
- * Gives a handler the receipt of its firing.
+ * Gives a handler the receipt of its firing. Returns the failure of its last attempt, if no other may follow.
  * @param {Handler} handler
  * @param {Native} fire The last argument of its action.
  */
@@ -39,12 +42,39 @@ export function beginFiring(handler, fire) {
   else Object.assign(fire, last?.fire);
   handler.receipts.push(receipt);
   handler.fire = { kind: fire.kind, id: fire.id, name: fire.name, scheduledAt: fire.scheduledAt };
-  handler.attempt = new Attempt(handler);
+  const late = lateChange(handler.gate, receipt);
+  handler.attempt = late?.worker.attempt ?? new Attempt(handler);
+  handler.gate.openWork.set(receipt, handler);
+  return late;
+}
+
+/**
+ * The last attempt at some work, if that has changed something after its error. Then `keepWork` must get it again.
+ * @param {Gate} gate
+ * @param {string} receipt
+ */
+export function lateChange({ tries }, receipt) {
+  const { count = 0, last } = tries.get(receipt) ?? {};
+  if (!last?.worker.attempt?.isChanged) return undefined;
+  tries.set(receipt, { count: count - 1 });
+  return last;
+}
+
+/** @param {Gate} gate Its state has become too large. The work that may have caused that would do it again after each start. */
+export async function keepRefusedWork(gate) {
+  let hasFailed = false;
+  for (const [receipt, worker] of [...gate.openWork]) {
+    if (!(await worker.attempt?.hasChanged())) continue;
+    await keepWork(worker, [receipt], gate.failure);
+    hasFailed = true;
+  }
+  // Only the next generation can hand it to the node.
+  if (hasFailed) await reschedule(gate, [[SQL.wakeAt, Date.now() + delayAfter(1)]]);
 }
 
 /**
  * Returns the delay until the retry of its messages, or 0 if they have none.
- * @param {Handler} handler
+ * @param {Worker} handler
  * @param {string[]} receipts Also those that completable messages would have.
  * @param {unknown} thrown
  */
@@ -52,7 +82,8 @@ export async function keepWork(handler, receipts, thrown) {
   const { gate, attempt } = handler;
   const error = describe(thrown);
   const hasChanged = (await attempt?.hasChanged()) !== false;
-  await gate.hold(() => {});
+  if (thrown !== gate.failure || !gate.hasRefusedState) await gate.hold(() => {});
+  for (const receipt of receipts) gate.openWork.delete(receipt);
   const found = (await Promise.all(receipts.map((receipt) => find(gate, receipt)))).filter((one) => one !== undefined);
   const messages = found.filter(({ receipt }) => receipt.startsWith(MESSAGE)).length;
   /** @type {Statement[]} */
@@ -64,7 +95,7 @@ export async function keepWork(handler, receipts, thrown) {
     const at = now + delayAfter(count);
     const fire = isMessage ? undefined : handler.fire;
     if (!error.isRefusal && !hasChanged && count <= (isMessage ? MESSAGE_RETRIES : SCHEDULE_RETRIES) && at < (next ?? Infinity)) {
-      gate.tries.set(receipt, { count, at, fire });
+      gate.tries.set(receipt, { count, at, fire, last: { worker: { gate, attempt }, thrown } });
       statements.push([SQL.put, TRIES + receipt, JSON.stringify({ count, at, fire })]);
       if (next) statements.push([SQL.advanceFiring, receipt, at, next], [SQL.noteAdvance, receipt, at, next]);
       else statements.push(isMessage ? [SQL.restoreMessage, receipt] : [SQL.restoreSchedule, receipt, at], [SQL.forget, JSON.stringify([receipt])]);
@@ -84,7 +115,7 @@ export async function keepWork(handler, receipts, thrown) {
     kept.hasFailed = true;
   }
   if (statements.length > 0) await (kept.hasSchedule ? reschedule : commit)(gate, statements, kept.removed);
-  if (kept.hasFailed) listFailed(gate);
+  if (kept.hasFailed && !gate.failure) listFailed(gate);
   return kept.messageMs;
 }
 

@@ -4,7 +4,9 @@
 
 import { errorForCaller } from "./errors.mjs";
 import { gateOf } from "./ownership.mjs";
+import { withReceipts } from "./receipts.mjs";
 import { reportFailure } from "./reports.mjs";
+import { keepRefusedWork } from "./retries.mjs";
 /** @import { Callback, Native } from "./wrap.mjs" */
 
 const STATE_MAX = 16 * 1024 * 1024;
@@ -25,9 +27,11 @@ export const withStateLimit = ({ createState, serializeState }) => ({
     if (bytes <= STATE_MAX || payload.reason !== "save" || bytes <= payload.ctx.state().length) return encoded;
     // Nothing else can undo the change.
     const gate = gateOf(payload.ctx);
-    if (!gate.failure) reportFailure(gate.identity, { kind: "background", what: "save" }, { code: "user.state_too_large", cause: tooLarge(bytes) });
+    const isFirst = !gate.failure;
+    if (isFirst) reportFailure(gate.identity, { kind: "background", what: "save" }, { code: "user.state_too_large", cause: tooLarge(bytes) });
     gate.hasRefusedState = true;
     gate.fail(tooLarge(bytes), errorForCaller("state_too_large", `the actor goes back to its last commit, because ${tooLarge(bytes)}`));
+    if (isFirst) withReceipts(gate, keepRefusedWork(gate)).catch(gate.report);
     throw gate.failure;
   },
 });
