@@ -161,12 +161,13 @@ fn first_state(
     let state = ClusterState::new(cluster, &config.cluster.name, config.region, settings, now)?;
     let mut state = state.apply(Command::Join { record })?;
     state.keeps_shard_count = config.cluster.shards > 0;
-    let mut layout = usize::from(LAYOUT_NEWEST);
-    if tuning.cluster.await_restore {
+    let newest = usize::from(LAYOUT_NEWEST);
+    let layout = if tuning.cluster.await_restore {
         state = state.apply(Command::Restore(RestoreCommand::Await))?;
+        newest
     } else {
-        layout = limit!("layout.first", layout);
-    }
+        limit!("layout.first", newest)
+    };
     Ok(state.apply(Command::Record(Fact::Layout(layout as u8, now)))?)
 }
 
