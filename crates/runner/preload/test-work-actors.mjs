@@ -17,6 +17,7 @@ const effects = {
   nothing() {},
   reads: (c) => Promise.all([c.state.count, c.kv.get("a"), c.db.execute("SELECT 1"), fetch(`${RIVET_ENDPOINT}/outside/read`)]),
   "refused fetch": () => fetch(`${RIVET_ENDPOINT}/missing`, { method: "POST" }),
+  "exported traces": () => post("/outside/v1/traces"),
   "refused request": () => post("/missing"),
   "a wait beside the change of another call": () => delay(700),
   state: (c) => c.state.count++,

@@ -51,7 +51,7 @@ const isListed = (effect) => async (key) => {
 
 const CHANGES = ["state", "kept reference", "kv", "sql", "transaction", "schedule", "message", "call", "fetch", "unanswered fetch", "request", "socket"]
   .concat("a branch that outlives the error", "a transaction that outlives the error");
-const NO_CHANGES = ["reads", "refused fetch", "refused request", "a wait beside the change of another call"];
+const NO_CHANGES = ["reads", "exported traces", "refused fetch", "refused request", "a wait beside the change of another call"];
 
 const keepsItsPlace = (type) => async (key) => {
   const { handle } = await open(type, key);

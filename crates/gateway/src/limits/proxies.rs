@@ -17,7 +17,9 @@ const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 /// An IP address, or a range of addresses like `10.0.0.0/8`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Network(IpNet);
+pub struct Network {
+    range: IpNet,
+}
 
 /// A text that is not a [`Network`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -26,7 +28,7 @@ pub struct NetworkError(String);
 
 impl Network {
     fn contains(&self, address: IpAddr) -> bool {
-        self.0.contains(&address.to_canonical())
+        self.range.contains(&address.to_canonical())
     }
 }
 
@@ -38,10 +40,11 @@ impl FromStr for Network {
             // The parser of `IpNet` refuses a bare address, and reads the ambiguous `010.0.0.1` as decimal.
             let (address, prefix) = bare.split_once('/').map_or((bare, None), |(a, p)| (a, Some(p)));
             let address = address.parse::<IpAddr>().ok()?.to_canonical();
-            match prefix {
-                Some(prefix) => IpNet::new(address, prefix.parse().ok()?).ok().map(Self),
-                None => Some(Self(address.into())),
-            }
+            let range = match prefix {
+                Some(prefix) => IpNet::new(address, prefix.parse().ok()?).ok()?,
+                None => address.into(),
+            };
+            Some(Self { range })
         };
         read(text::setting(typed)).ok_or_else(|| NetworkError(text::without_credentials(typed).to_string()))
     }
@@ -57,7 +60,7 @@ impl TryFrom<String> for Network {
 
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0)
+        write!(f, "{}", self.range)
     }
 }
 

@@ -11,6 +11,8 @@ import { wrap } from "./wrap.mjs";
 
 /** How long a failed attempt waits for the answers to its requests. One that has none by then counts as a change. */
 const ANSWER_MS = 5000;
+/** Where OpenTelemetry and Sentry send their batches. Their timers have the async context of whoever has begun a batch. */
+const TELEMETRY = /\/(v1\/(traces|metrics|logs)|api\/\d+\/envelope\/?)(\?|$)/;
 /** The property of a request of `node:http` that takes the status of its answer. */
 const ANSWER = Symbol("answer");
 
@@ -84,11 +86,12 @@ export function noteChange(author) {
 
 /**
  * Notes a request of the running code. If it may be a change, returns what takes the status of its answer.
+ * @param {unknown} url
  * @returns {((status?: number) => void) | undefined}
  */
-export function noteRequest(method = "GET") {
+export function noteRequest(url, method = "GET") {
   const attempt = handlers.getStore()?.attempt;
-  if (!attempt || /^(GET|HEAD)$/i.test(method)) return undefined;
+  if (!attempt || /^(GET|HEAD)$/i.test(method) || TELEMETRY.test(String(url))) return undefined;
   let end = () => {};
   const ended = new Promise((resolve) => (end = () => resolve(attempt.requests.delete(ended))));
   attempt.requests.add(ended);
@@ -119,7 +122,7 @@ export function wrapAttempts({ ConnHandle, Kv, Queue, Schedule }, { ClientReques
     return call();
   });
   wrap(ClientRequest, "end flushHeaders write", (request, call) => {
-    request[ANSWER] ??= noteRequest(request.method);
+    request[ANSWER] ??= noteRequest(request.path, request.method);
     return call();
   });
   // A listener would change what happens to a response or an error that nobody else awaits.
