@@ -123,6 +123,49 @@ fn refusal(state: &ClusterState, command: Command) -> String {
 }
 
 #[test]
+fn restore_undoes_no_revocation_of_a_later_cut_and_stays_closed() {
+    let token = |namespace: Option<&str>| AccessToken {
+        namespace: namespace.map(str::to_owned),
+        ..old().access.tokens["a"].clone()
+    };
+    let create =
+        |id: &str, namespace| AccessCommand::CreateToken(id.into(), token(namespace), Some(BTreeSet::new()));
+    let before = [
+        create("kept", None),
+        create("of-shop", Some("shop")),
+        AccessCommand::RevokeClient("early".into()),
+    ];
+    let since = [
+        create("new", None),
+        AccessCommand::RevokeToken("a".into()),
+        AccessCommand::BeginRemoval("shop".into(), WallMs(10)),
+        AccessCommand::AdmitClient("early".into()),
+        AccessCommand::RevokeClient("late".into()),
+    ];
+    let cut = after(old(), before.map(Command::Access));
+    let later = after(cut.clone(), since.map(Command::Access));
+    let mut cut = cut.for_backup(&BTreeSet::new());
+    let revoked = cut.access.revoke_as(&later.access);
+    let ids = Vec::from_iter(revoked.tokens.iter().map(|(id, _)| id.as_str()));
+    assert_eq!(ids, ["a", "of-shop"]);
+    assert_eq!(revoked.clients, ["late"]);
+
+    let saved = cut.encode().unwrap();
+    let begin = Command::Restore(RestoreCommand::Begin {
+        cut: 5,
+        at: WallMs(9),
+        saved: saved.clone(),
+    });
+    let access = filled(after(waiting(&[0, US.0]), [begin]), Some(saved)).access;
+    assert_eq!(Vec::from_iter(access.tokens.keys()), ["kept"]);
+    assert_eq!(Vec::from_iter(&access.revoked_clients), ["early", "late"]);
+
+    let mut open = cluster(3, &[0]).access;
+    open.revoke_as(&later.access);
+    assert!(open.is_closed && open.tokens.is_empty());
+}
+
+#[test]
 fn restore_brings_slots_regions_and_namespaces_and_neither_a_split_nor_a_secret() {
     let (old, new) = (old(), after(waiting(&[0, 0, 0, 0, 0, US.0]), [begin(5, &[])]));
     assert_eq!(

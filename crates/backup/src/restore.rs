@@ -12,7 +12,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::files::manifest::ShardFiles;
 use crate::gateway::Patience;
-use crate::protocol::{Fill, Filled, Request, Waiting};
+use crate::protocol::{Fill, Filled, Request, Saved, Waiting};
 use crate::target::Target;
 use crate::{Archive, Error, Event, Gateway, Manifest, Report, rows};
 
@@ -26,7 +26,9 @@ const AHEAD_MAX: u64 = 16;
 
 /// How a cut is restored.
 #[derive(Debug, Clone, Copy)]
-pub struct RestoreOptions {
+pub struct RestoreOptions<'a> {
+    /// The encoded cluster state, if it is not to be that of the cut.
+    pub state: Option<&'a [u8]>,
     /// Whether the cluster gets the tokens of the backup.
     pub with_tokens: bool,
     /// How long the command waits for a cluster that cannot answer.
@@ -41,7 +43,7 @@ pub async fn restore(
     gateway: &dyn Gateway,
     target: &dyn Target,
     cut: &Manifest,
-    options: RestoreOptions,
+    options: RestoreOptions<'_>,
     report: Report<'_>,
 ) -> Result<Waiting, Error> {
     let restore = Restore {
@@ -68,7 +70,7 @@ struct Restore<'a> {
     archive: Archive<'a>,
     cut: &'a Manifest,
     id: u128,
-    options: RestoreOptions,
+    options: RestoreOptions<'a>,
     report: Report<'a>,
     /// The bytes of the files that are restored.
     bytes: AtomicU64,
@@ -80,8 +82,17 @@ impl Restore<'_> {
         patience.ask(self.gateway, &request, rows).await
     }
 
+    /// The id is that of the cut with any state, so that a repeated command continues.
+    fn saved(&self) -> Saved {
+        let state = self.options.state.unwrap_or(self.cut.state()).to_vec();
+        Saved {
+            state,
+            ..self.cut.saved()
+        }
+    }
+
     async fn begin(&self, is_dry_run: bool) -> Result<(), Error> {
-        let cut = self.cut.saved();
+        let cut = self.saved();
         self.ask(Request::BeginRestore { cut, is_dry_run }, &[]).await
     }
 
@@ -98,7 +109,7 @@ impl Restore<'_> {
         while let Some(of_shard) = filled.try_next().await? {
             waiting += of_shard;
         }
-        let (cut, with_tokens) = (self.cut.saved(), self.options.with_tokens);
+        let (cut, with_tokens) = (self.saved(), self.options.with_tokens);
         self.ask::<()>(Request::FinishRestore { cut, with_tokens }, &[])
             .await?;
         Ok(waiting)

@@ -109,6 +109,13 @@ impl HttpClient {
         (&self.base, &self.namespace, self.token.as_deref())
     }
 
+    /// A client of the same gateway that sends no token.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_token(self) -> Self {
+        Self { token: None, ..self }
+    }
+
     /// A client that calls actors of another namespace.
     #[must_use]
     pub fn in_namespace(self, namespace: &str) -> Self {

@@ -153,6 +153,35 @@ fn backup_adds_what_is_new_and_each_cut_can_be_restored() {
     );
 }
 
+#[test]
+fn restore_of_an_earlier_cut_revives_no_token_and_never_opens_the_cluster() {
+    let site = Site::start();
+    let create = ["tokens", "create", "--kind", "admin", "--gateway", &site.gateway];
+    let leaked = stdout_of(&create).trim().to_owned();
+    let cut = site.back_up(&["--token", &leaked]);
+    let rotated = stdout_of(&[&create[..], &["--token", &leaked]].concat());
+    let admin = ["--token", rotated.trim(), "--gateway", &site.gateway];
+    stdout_of(&[&["tokens", "revoke", &leaked][..], &admin].concat());
+    stdout_of(&[&["cert", "revoke", "--client", "web"][..], &admin].concat());
+    site.back_up(&admin[..2]);
+
+    let (nodes, _node) = waiting();
+    let (gateway, at) = (nodes.gateway(1), cut["time"].as_str().unwrap());
+    let restore = ["restore", &site.target, "--gateway", &gateway, "--at", at];
+    let refusal = failure_of(&[&restore[..], &["--without-tokens"]].concat(), 2);
+    assert!(refusal.contains("clinch tokens create"), "{refusal}");
+    let restored = run(&restore);
+    let said = text(&restored.stderr);
+    assert!(restored.status.success(), "{said}");
+    let id = leaked.split('_').nth(1).unwrap();
+    for part in [id, "client \"web\"", "no admin token of the cut", "SIGUSR1"] {
+        assert!(said.contains(part), "{part}: {said}");
+    }
+    assert_eq!(nodes.get(1, "/cluster").0, 401);
+    let said = failure_of(&["resume", "--gateway", &gateway, "--token", &leaked], 1);
+    assert!(said.contains("token"), "{said}");
+}
+
 /// Sends a request of the command to a gateway.
 async fn ask<T: bincode::Decode<()>>(client: &HttpClient, request: Request) -> T {
     let message = protocol::encode(&request, &[]).unwrap();

@@ -192,6 +192,23 @@ impl<'a> Archive<'a> {
         })
     }
 
+    /// The newest cut after this one. Cuts with a damaged manifest are passed over, and reported.
+    ///
+    /// # Errors
+    /// When the target cannot be read.
+    pub async fn newest_after(self, cut: u64, report: Report<'_>) -> Result<Option<Manifest>, Error> {
+        let numbers = self.numbers().await?;
+        for number in numbers.into_iter().rev().take_while(|number| *number > cut) {
+            match self.manifest(number).await {
+                Err(error @ Error::Damaged { .. }) => report(Event::Note(format!(
+                    "warning: {error}. If it alone knows that a token or a client is revoked, revoke that again"
+                ))),
+                other => return other.map(Some),
+            }
+        }
+        Ok(None)
+    }
+
     /// The first manifest that is not damaged, from the middle of a range on. The range must not be empty.
     async fn readable(
         self,

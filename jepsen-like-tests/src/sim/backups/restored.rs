@@ -62,6 +62,7 @@ fn fill(sim: &mut Simulation, target: &Arc<Memory>, cut: &Manifest) -> anyhow::R
     );
     let (to, target, cut) = (gateways.clone(), target.clone(), cut.clone());
     let options = RestoreOptions {
+        state: None,
         with_tokens: true,
         patience: RECOVERY_MAX,
     };

@@ -2,6 +2,7 @@
 //!
 //! Not here: how that is done (`clinch-backup`).
 
+mod access;
 pub(crate) mod restore;
 pub(crate) mod setting;
 mod shown;

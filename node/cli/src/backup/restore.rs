@@ -10,10 +10,12 @@ use clinch_types::{WallMs, code};
 use http::Method;
 use serde_json::json;
 
+use super::access::RestoredAccess;
 use super::shown::{Shown, cut_json, left_out};
 use super::{Http, open};
 use crate::commands::status_notes::counted;
-use crate::exit::Outcome;
+use crate::commands::tokens::WAY_BACK;
+use crate::exit::{Failure, Outcome};
 use crate::remote::Common;
 use crate::terminal::{grouped, print, say};
 use crate::typed::Ask as _;
@@ -90,21 +92,29 @@ impl Source {
         patience: Duration,
     ) -> Outcome<Waiting> {
         let (gateway, shown) = (Http(client), Shown::new(false));
-        let (options, report) = (
-            RestoreOptions {
-                with_tokens,
-                patience,
-            },
-            |event: clinch_backup::Event<'_>| shown.event(event),
-        );
+        let report = |event: clinch_backup::Event<'_>| shown.event(event);
+        let access = Box::pin(RestoredAccess::of(self, &report)).await?;
+        let state = access.changed_state()?;
+        let options = RestoreOptions {
+            state: state.as_deref(),
+            with_tokens,
+            patience,
+        };
         let restored = clinch_backup::restore(&gateway, &*self.target, &self.cut, options, &report);
         let waiting = Box::pin(restored).await?;
         say(KEYS_RULE);
-        let asked = gateway.0.request(Method::GET, "/cluster", None).await;
-        if asked.is_err_and(|error| ["unauthorized", code::INVALID_TOKEN].contains(&&*error.code)) {
-            say(
-                "the tokens of the backup are restored, too: from now on, commands need one of its admin tokens (`--token`)",
-            );
+        for line in access.left_out(with_tokens) {
+            say(&line);
+        }
+        if is_refused(&gateway.0).await {
+            let now = clinch_types::Clock::wall(&clinch_server::SystemClock);
+            let tokens = match access.has_admin_token(now) {
+                true => {
+                    "the tokens of the backup are restored, too: from now on, commands need one of its admin tokens (`--token`)"
+                }
+                false => "the cluster requires tokens, and no admin token of the cut is still valid",
+            };
+            say(&format!("{tokens}. {WAY_BACK}"));
         }
         Ok(waiting)
     }
@@ -138,6 +148,9 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Outcome {
     let (client, source) = (remote.client()?, Source::find(&args.target, args.at).await?);
     // Later requests wait for a cluster that does not answer. A wrong address is reported at once.
     client.request(Method::GET, "/health", None).await?;
+    if args.without_tokens {
+        Box::pin(refuse_to_open(&client, &source)).await?;
+    }
     let waiting = source
         .restore(client, !args.without_tokens, remote.timeout())
         .await?;
@@ -145,6 +158,24 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Outcome {
         true => json!({ "restored": cut_json(&source.cut), "waiting": waiting }).to_string(),
         false => source.summary(waiting),
     })
+}
+
+/// Whether the cluster wants another token than that of this client.
+async fn is_refused(client: &HttpClient) -> bool {
+    let asked = client.request(Method::GET, "/cluster", None).await;
+    asked.is_err_and(|error| ["unauthorized", code::INVALID_TOKEN].contains(&&*error.code))
+}
+
+/// Data that tokens have protected must not come into a cluster that serves everybody.
+async fn refuse_to_open(client: &HttpClient, source: &Source) -> Outcome {
+    let anybody = client.clone().without_token();
+    if !is_refused(&anybody).await && RestoredAccess::of(source, &|_| {}).await?.is_closed() {
+        return Err(Failure::usage(
+            "the cluster of the backup requires tokens, and this one would be open without them: first run \
+             `clinch tokens create --kind admin`, and give that token to this command",
+        ));
+    }
+    Ok(())
 }
 
 pub(crate) async fn resume(args: &ResumeArgs) -> Outcome {

@@ -23,7 +23,7 @@ use clinch_server::internal::model::{Enforced, TokenCreated, TokenList, TokenRev
 const PATH: &str = "/cluster/tokens";
 
 /// The way back after the last admin token is lost.
-const WAY_BACK: &str =
+pub(crate) const WAY_BACK: &str =
     "Without an admin token, add one to the configuration file of a node, and send that node SIGUSR1";
 
 /// Create, issue, list and revoke the tokens of a cluster
