@@ -152,14 +152,10 @@ async fn the_span_of_a_call_reaches_a_collector_over_https_as_part_of_its_caller
     );
     assert!(done.parent_span_id.is_empty(), "{done:?}");
     assert!(done.end_time_unix_nano >= done.start_time_unix_nano);
-    for (name, value) in [
-        ("actor.name", "counter"),
-        ("actor.key", "ada"),
-        ("code", "increment"),
-        ("node", "1"),
-    ] {
+    for (name, value) in [("actor.name", "counter"), ("code", "increment"), ("node", "1")] {
         assert_eq!(attribute(&done, name).as_deref(), Some(value), "{done:?}");
     }
+    assert_eq!(attribute(&done, "actor.key"), None, "{done:?}");
     for name in ["actor.id", "request", "shard", "epoch"] {
         assert!(
             attribute(&done, name).is_some_and(|value| !value.is_empty()),
@@ -258,7 +254,10 @@ async fn trace_follows_calls_with_their_waits_and_links_sends_and_steps() {
     let dir = tempfile::tempdir().unwrap();
     let (port, requests) = collector().await;
     let endpoint = format!("http://127.0.0.1:{port}");
-    let variables = [("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint.as_str())];
+    let variables = [
+        ("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint.as_str()),
+        ("CLINCH_TRACE_KEYS", "true"),
+    ];
     let node = Misbehaving::start(dir.path(), dir.path().join("log"), &variables);
     let unsampled = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00";
     for (request, status) in [

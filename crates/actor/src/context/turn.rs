@@ -655,7 +655,7 @@ impl Turn {
             "turn",
             actor = %self.actor.id,
             name = %self.actor.name,
-            key = %self.actor.key.escaped(),
+            key = crate::trace::shown_key(&self.actor.key),
             request = %self.request,
             shard = %self.actor.shard,
         )

@@ -6,11 +6,11 @@
 
 mod turn;
 
-use std::fmt::Display;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use clinch_types::{ActorId, TraceContext};
+use clinch_types::{ActorId, Key, TraceContext};
 use tracing::Span;
 use tracing::field::{Empty, display};
 
@@ -67,6 +67,18 @@ pub fn set_tracer(tracer: &'static dyn Tracer) {
     TRACER.get_or_init(|| tracer);
 }
 
+static HAS_KEYS: AtomicBool = AtomicBool::new(false);
+
+/// Sets whether the spans of this process have the keys of actors. Keys are often personal data, such as e-mail addresses.
+pub fn show_keys(are_shown: bool) {
+    HAS_KEYS.store(are_shown, Ordering::Relaxed);
+}
+
+/// The key of an actor, if spans may have it.
+pub(crate) fn shown_key(key: &Key) -> Option<String> {
+    HAS_KEYS.load(Ordering::Relaxed).then(|| key.escaped())
+}
+
 fn begin(span: &Span, sources: &[Source], state: Option<&str>) -> Option<TraceContext> {
     TRACER
         .get()
@@ -113,11 +125,12 @@ pub fn of_batch(senders: &[TraceContext]) -> Option<TraceContext> {
 pub struct HostedSpan {
     span: Span,
     context: Option<TraceContext>,
+    has_id: bool,
 }
 
 impl HostedSpan {
-    /// Begins the span.
-    pub fn begin(id: ActorId, name: &str, key: &dyn Display, action: &str, source: Option<Source>) -> Self {
+    /// Begins the span. The id of an actor may not be known before its first answer.
+    pub fn begin(id: Option<ActorId>, name: &str, key: &Key, action: &str, source: Option<Source>) -> Self {
         let span = tracing::debug_span!(
             target: SPANS,
             parent: None,
@@ -126,13 +139,24 @@ impl HostedSpan {
             otel.kind = "server",
             otel.status_code = Empty,
             error.type = Empty,
-            actor.id = %id,
+            actor.id = id.map(|id| id.to_string()),
             actor.name = name,
-            actor.key = %key,
+            actor.key = shown_key(key),
             code = action,
         );
         let context = begin(&span, source.as_slice(), None).or_else(|| source?.parent());
-        Self { span, context }
+        Self {
+            span,
+            context,
+            has_id: id.is_some(),
+        }
+    }
+
+    /// Names the actor that has answered, unless the span has an id.
+    pub fn answered_by(&self, actor: Option<ActorId>) {
+        if let Some(id) = actor.filter(|_| !self.has_id) {
+            self.span.record("actor.id", display(id));
+        }
     }
 
     /// The parent for what the call does.

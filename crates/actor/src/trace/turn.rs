@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tracing::field::Empty;
 use tracing::{Instrument as _, Span};
 
-use super::{SPANS, Source, begin, record_failure};
+use super::{SPANS, Source, begin, record_failure, shown_key};
 use crate::{BoxFuture, Error, StateArc, Turn};
 
 /// Where a turn is in a trace.
@@ -77,7 +77,7 @@ impl CodeSpan {
             error.type = Empty,
             actor.id = %turn.actor.id,
             actor.name = %turn.actor.name,
-            actor.key = %turn.actor.key.escaped(),
+            actor.key = shown_key(&turn.actor.key),
             code,
             request = %turn.request,
             shard = %turn.actor.shard,

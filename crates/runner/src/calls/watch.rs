@@ -63,8 +63,8 @@ impl Runners {
     /// Notes that a call of this action or hook begins.
     pub fn watch(&self, actor: &HostedActor, what: &str, source: Option<Source>) -> Watch<'_> {
         let (subject, what) = (actor.subject(), cut(what, NAME_MAX));
-        let id = subject.id.or_else(|| self.last_id_of(actor)).unwrap_or_default();
-        let span = HostedSpan::begin(id, &subject.name, &subject.key.escaped(), &what, source);
+        let id = subject.id.or_else(|| self.last_id_of(actor));
+        let span = HostedSpan::begin(id, &subject.name, &subject.key, &what, source);
         let began = Instant::now();
         let number = self.calls.log.lock().begin(Call { subject, what, began });
         self.calls.has_work.notify_one();
@@ -99,6 +99,7 @@ impl Watch<'_> {
     pub fn end(mut self, actor: Option<ActorId>, error: Option<&ActorError>) {
         let (calls, now) = (&self.runners.calls, Instant::now());
         self.has_ended = true;
+        self.span.answered_by(actor);
         let shown = error.map(|error| {
             self.span.fail(&error.group, &error.code);
             cut(&format!("{}.{}", error.group, error.code), NAME_MAX)

@@ -29,6 +29,8 @@ pub struct Tuning {
     /// The filter of the log, as in `info,openraft=debug`. A program with its own subscriber of `tracing` keeps its own filter.
     /// Default: empty, which means `info`.
     pub log: String,
+    /// Whether spans have the keys of actors, besides their ids. Default: false.
+    pub trace_keys: bool,
     /// Whether the node serves the example actors, if its program has them. Default: true.
     pub example_actors: bool,
     /// Actor types whose writes may delete stored fields that the code does not know, for emergencies. Default: none.
@@ -57,6 +59,7 @@ impl Default for Tuning {
             region: None,
             auth: Auth::default(),
             log: String::new(),
+            trace_keys: false,
             example_actors: true,
             drop_unknown_fields: Vec::new(),
             memory_mib: 0,

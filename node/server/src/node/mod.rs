@@ -153,6 +153,7 @@ impl Node {
         let metrics = Metrics::of_process();
         #[cfg(feature = "otlp")]
         crate::telemetry::tracer::install();
+        clinch_actor::trace::show_keys(tuning.trace_keys);
         note_stage("it reads its data directory");
         if platform.store.is_none()
             && let Some(written) = opening::last_written(&config)

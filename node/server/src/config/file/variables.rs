@@ -43,6 +43,7 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
     ("log", Kind::Word),
     ("expose-errors", Kind::Flag),
     ("example-actors", Kind::Flag),
+    ("trace-keys", Kind::Flag),
     ("drop-unknown-fields", Kind::List),
     ("memory-mib", Kind::Number),
     ("cluster.bootstrap", Kind::FlagOrTime),
