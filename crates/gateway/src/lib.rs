@@ -20,6 +20,7 @@
 
 mod access;
 mod access_request;
+mod audience;
 mod audit;
 mod backend;
 mod call;

@@ -134,6 +134,19 @@ impl ActorError {
         }
     }
 
+    /// Replaces the message of an SQL error by one that names no table and no column. Returns the old message, for the log.
+    #[doc(hidden)]
+    pub fn hide_sql(&mut self) -> Option<String> {
+        let message = match (self.group.as_str(), self.code.as_str()) {
+            ("sql", "constraint") => {
+                "A constraint of the database is violated. The log of the node has the details."
+            }
+            ("sql", _) => "An SQL statement has failed. The log of the node has the details.",
+            _ => return None,
+        };
+        Some(std::mem::replace(&mut self.message, message.to_owned()))
+    }
+
     /// The fixed error that hides an internal one. The node's log has the full text under `reference`.
     pub fn internal(reference: &str) -> Self {
         Self::new(

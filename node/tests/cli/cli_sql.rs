@@ -54,6 +54,37 @@ fn sql_command_writes_only_with_its_flag_and_its_rows_survive_a_kill() {
 }
 
 #[test]
+fn sql_error_names_its_table_to_a_server_and_in_the_log_but_not_to_a_browser() {
+    let nodes = Nodes::new();
+    let (node, gateway) = (nodes.start(1, "cluster.replicas = 1"), nodes.gateway(1));
+    nodes.wait_for(1, "/ready", 200, "");
+    let unique = "CREATE UNIQUE INDEX one ON invoices (city)";
+    let add = [
+        "actors",
+        "call",
+        "--gateway",
+        &gateway,
+        "tenant",
+        "acme",
+        "add",
+        r#"["Oslo"]"#,
+    ];
+    stdout_of(&add);
+    stdout_of(&sql(&gateway, "acme", &["--write", unique]));
+    let create = ["tokens", "create", "--gateway", &gateway, "--kind"];
+    let admin = stdout_of(&[&create[..], &["admin"]].concat());
+    for (kind, has_names) in [("secret", true), ("publishable", false)] {
+        let token = stdout_of(&[&create[..], &[kind, "--token", admin.trim()]].concat());
+        let said = failure_of(&[&add[..], &["--token", token.trim()]].concat(), 1);
+        assert!(said.contains("sql.constraint"), "{said}");
+        assert_eq!(said.contains("invoices.city"), has_names, "{said}");
+    }
+    wait_until("the log has the cause", || {
+        node.stderr().contains("invoices.city").then_some(())
+    });
+}
+
+#[test]
 fn sql_statement_fails_at_its_memory_limit_and_its_actor_goes_on() {
     let nodes = Nodes::new();
     let start = |mib: u32| {

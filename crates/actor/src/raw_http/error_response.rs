@@ -1,6 +1,6 @@
 //! An [`Error`] as the response of an `axum` handler, with the status and the members that the gateway gives it.
 //!
-//! Invariant: the cause of an internal error goes to the log, and never into the response.
+//! Invariant: the cause of an internal error or of an SQL error goes to the log, and never into the response.
 
 use axum_core::response::{IntoResponse, Response};
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
@@ -14,8 +14,13 @@ impl IntoResponse for Error {
         if self.internal_cause().is_some() {
             tracing::error!(target: LOG, cause = causes_of(&self), "a route has failed");
         }
+        // Who has sent the request is not known here.
+        let mut shown = self.to_actor_error();
+        if let Some(cause) = shown.hide_sql() {
+            tracing::info!(target: LOG, code = self.code(), cause, "a route answers with an SQL error");
+        }
         let mut body =
-            serde_json::json!({ "group": self.group(), "code": self.code(), "message": self.message() });
+            serde_json::json!({ "group": self.group(), "code": self.code(), "message": shown.message });
         if let Some(Ok(metadata)) = self.metadata::<Any>().map(serde_json::to_value) {
             body["metadata"] = metadata;
         }

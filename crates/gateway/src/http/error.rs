@@ -12,6 +12,7 @@ use http::header::{ALLOW, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use http::{StatusCode, header};
 
 use super::response::JSON;
+use crate::audience::Audience;
 use crate::codec::cbor;
 
 /// Group of errors of the manager API and of plain routes.
@@ -100,6 +101,12 @@ impl HttpError {
     /// Sets what became of the idempotency key of the request.
     pub(crate) fn with_idempotency(self, idempotency: Option<Idempotency>) -> Self {
         Self { idempotency, ..self }
+    }
+
+    /// The error as this audience may read it.
+    pub(crate) fn shown_to(mut self, audience: Audience) -> Self {
+        audience.limit(&mut self.error);
+        self
     }
 
     pub(crate) fn status(&self) -> StatusCode {

@@ -21,6 +21,7 @@ use tokio_util::task::TaskTracker;
 use super::item::Item;
 use super::relay::Membership;
 use super::sub_protocols::SubProtocols;
+use crate::audience::Audience;
 use crate::backend::GatewayCall;
 use crate::call;
 use crate::http::address::Address;
@@ -103,7 +104,8 @@ impl ActorLink {
         connect.token = token;
         connect.request.params = opening.params;
         connect.request.client = Some(Box::new(client));
-        let reply = gateway.backend.call(connect).await.into_result()?;
+        let reply = gateway.backend.call(connect).await.into_result();
+        let reply = reply.map_err(|error| Audience::new(is_trusted).shown(error))?;
         if let Some(permit) = opening.permit {
             permit.note_id(reply.meta.actor);
         }
@@ -158,8 +160,12 @@ impl ActorLink {
     }
 
     fn send(&self, call: GatewayCall) -> BoxFuture<'static, Called> {
-        let gateway = self.gateway.clone();
-        async move { gateway.backend.call(call).await.into_result() }.boxed()
+        let (gateway, audience) = (self.gateway.clone(), Audience::new(self.is_trusted));
+        async move {
+            let called = gateway.backend.call(call).await.into_result();
+            called.map_err(|error| audience.shown(error))
+        }
+        .boxed()
     }
 
     /// Tells the owner that the client has disconnected.

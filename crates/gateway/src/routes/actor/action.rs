@@ -10,6 +10,7 @@ use clinch_types::{ActorError, CallMeta, CallOp, CallReply, code, group, limits}
 use http::HeaderValue;
 use http::header::HeaderName;
 
+use crate::audience::Audience;
 use crate::call::{self, broken_output};
 use crate::codec::bare;
 use crate::codec::cbor::rewrite::{arguments, inbound, outbound};
@@ -56,6 +57,7 @@ pub(crate) fn answer(
         let _permit = gateway.admit()?;
         let (reply, idempotency) = idempotency::send(gateway, call, key).await;
         gateway.metrics.action_seconds.record(began.elapsed());
+        let reply = reply.map_err(|error| error.shown_to(Audience::new(is_trusted)));
         let response = reply.and_then(|reply| {
             per_actor::note_id(&extensions, reply.meta.actor);
             encode(encoding, version, modern, &reply)

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::status::{self, Crash, status_of};
+use crate::audience::Audience;
 use crate::backend::{BoxFuture, GatewayCall, ListQuery, Listing, Scope};
 use crate::call;
 use crate::codec::percent;
@@ -335,7 +336,8 @@ pub(crate) async fn create(gateway: &Gateway, request: &RouteRequest) -> Result<
         call.request.op = CallOp::Resolve;
         reply = call::send(gateway, call).await;
     }
-    let reply = reply?;
+    let reply =
+        reply.map_err(|error| error.shown_to(Audience::of(gateway, &parts.headers, request.token())))?;
     let info: ActorInfo = status::decoded(&reply.output)?;
     let actor = Actor::of(gateway, &info, None);
     Ok(json_of(

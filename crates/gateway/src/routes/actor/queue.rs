@@ -8,6 +8,7 @@ use clinch_types::{CallOp, Wait, code, group, limits};
 use serde::Deserialize;
 use serde_json::json;
 
+use crate::audience::Audience;
 use crate::call::{self, broken_output};
 use crate::codec::bare;
 use crate::codec::cbor::rewrite::{inbound, outbound};
@@ -44,6 +45,7 @@ pub(crate) async fn answer(
     queue: String,
 ) -> Result<Response, HttpError> {
     let (parts, body) = request.into_parts();
+    let audience = Audience::of(gateway, &parts.headers, address.token.as_deref());
     let encoding = call::encoding_of(&parts.headers)?;
     let modern = call::undoes_markers(&address, &parts.headers);
     let mut call = call::of_request(gateway, &parts.headers, address.who, address.token)?;
@@ -75,7 +77,7 @@ pub(crate) async fn answer(
         Err(error) if error.error().is(group::QUEUE, code::TIMED_OUT) => {
             return tell(encode(encoding, message.version, modern, "timedOut", None));
         }
-        Err(error) => return tell(Err(error)),
+        Err(error) => return tell(Err(error.shown_to(audience))),
         Ok(reply) => reply,
     };
     per_actor::note_id(&parts.extensions, reply.meta.actor);

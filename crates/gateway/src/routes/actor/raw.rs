@@ -15,6 +15,7 @@ use http::{Method, StatusCode};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
+use crate::audience::Audience;
 use crate::backend::StreamBody;
 use crate::call;
 use crate::http::address::Address;
@@ -48,6 +49,7 @@ pub(crate) async fn answer(
     address: Address,
 ) -> Result<Response, HttpError> {
     let (parts, body) = request.into_parts();
+    let audience = Audience::of(gateway, &parts.headers, address.token.as_deref());
     let path = match address.path.strip_prefix("/request").unwrap_or_default() {
         "" => "/",
         path => path,
@@ -79,8 +81,8 @@ pub(crate) async fn answer(
     // Before the request is executed: without a permit its response would be lost.
     let permit = stream_permit(gateway)?;
     let upload = upload.map(StreamBody::new);
-    let (reply, download) =
-        call::with_permit(gateway, call.timeout, gateway.backend.exchange(call, upload)).await?;
+    let answer = call::with_permit(gateway, call.timeout, gateway.backend.exchange(call, upload)).await;
+    let (reply, download) = answer.map_err(|error| error.shown_to(audience))?;
     per_actor::note_id(&parts.extensions, reply.meta.actor);
     let window = download
         .as_ref()
