@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use axum::extract::Request;
 use axum::response::Response;
+use clinch_types::text::field;
 use http::{Method, StatusCode};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -116,14 +117,19 @@ impl Act {
                     namespace, name, key, ..
                 } => (
                     address.path,
-                    format!("namespace={namespace} name={name} key={}", key.escaped()),
+                    format!(
+                        "namespace={} name={} key={}",
+                        field(&namespace),
+                        field(&name),
+                        field(&key.escaped())
+                    ),
                 ),
             },
             None => {
                 let query = Parameters::read(uri).ok();
                 let given = PARAMETERS
                     .iter()
-                    .filter_map(|name| Some(format!("{name}={}", query.as_ref()?.text(name)?)));
+                    .filter_map(|name| Some(format!("{name}={}", field(query.as_ref()?.text(name)?))));
                 (without_token(uri.path()), given.collect::<Vec<_>>().join(" "))
             }
         };

@@ -144,6 +144,14 @@ pub fn visible_but(text: &str, own: impl Fn(char) -> bool) -> Cow<'_, str> {
     Cow::Owned(shown)
 }
 
+/// The value of a field in a log line. It is in quotes, with escapes, if it could otherwise be taken for further fields or lines.
+pub fn field(text: &str) -> Cow<'_, str> {
+    match text.contains(|c: char| c.is_whitespace() || acts(c) || matches!(c, '"' | '=')) {
+        true => Cow::Owned(format!("{text:?}")),
+        false => Cow::Borrowed(text),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

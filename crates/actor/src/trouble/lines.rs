@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use clinch_types::hash_128;
+use clinch_types::{hash_128, text};
 use tokio::time::Instant;
 
 use super::{CAUSE_MAX, Failure, Kind, LOG, NAME_MAX, StuckTurn, Who, cut};
@@ -74,7 +74,7 @@ impl Room {
             ($level:ident, $text:literal) => {
                 tracing::$level!(
                     target: LOG,
-                    kind = %failure.kind.name(), r#type = %who.name, key = %who.key, %action, namespace = %who.namespace,
+                    kind = %failure.kind.name(), r#type = %who.name, key = %text::field(&who.key), %action, namespace = %who.namespace,
                     actor = %who.id, error = %cut(failure.error, NAME_MAX), reference = given(failure.reference),
                     called = given(failure.called), cause = cut(failure.cause, CAUSE_MAX), $text
                 )
@@ -94,7 +94,7 @@ impl Room {
         let who = &turn.actor;
         tracing::warn!(
             target: LOG,
-            r#type = %who.name, key = %who.key, action = %turn.action, namespace = %who.namespace, actor = %who.id,
+            r#type = %who.name, key = %text::field(&who.key), action = %turn.action, namespace = %who.namespace, actor = %who.id,
             ran_ms = turn.ran_ms, waits_for = given(&turn.waits_for), "a turn is stuck"
         );
         self.announce_end(&who.name, &turn.action);

@@ -2,7 +2,7 @@
 
 use std::error::Error as StdError;
 
-use clinch_types::{code, group, hosted};
+use clinch_types::{code, group, hosted, text};
 
 use super::{Failure, Kind, LOG, Troubles, Who};
 use crate::{ActorMeta, Error, Turn};
@@ -88,7 +88,7 @@ impl Troubles {
         if is_refusal || is_asked && !is_failure(error) {
             tracing::debug!(
                 target: LOG,
-                r#type = %who.name, key = %who.key, %action, namespace = %who.namespace, actor = %who.id, error = %name,
+                r#type = %who.name, key = %text::field(&who.key), %action, namespace = %who.namespace, actor = %who.id, error = %name,
                 cause = error.message(), "an actor has answered with an error"
             );
             return;

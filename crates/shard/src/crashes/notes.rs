@@ -152,7 +152,7 @@ impl CrashReporter for RunningTurn<'_> {
         let is_noted = self.notes.runtime.block_on(self.notes.note(self.turn, true));
         let (actor, turn) = (&self.turn.actor, self.turn.what);
         tracing::error!(
-            actor = %actor.id, name = %actor.name, key = %actor.key.escaped(), turn, request = %self.turn.request, is_noted,
+            actor = %actor.id, name = %actor.name, key = %clinch_types::text::field(&actor.key.escaped()), turn, request = %self.turn.request, is_noted,
             "the code of an actor ends this process"
         );
     }

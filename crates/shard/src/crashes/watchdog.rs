@@ -165,7 +165,7 @@ impl Watchdog {
             metrics::counter!(TURNS_BLOCKING).increment(1);
             let actor = &turn.actor;
             tracing::error!(
-                actor = %actor.id, name = %actor.name, key = %actor.key.escaped(), turn = turn.what, ran_ms = ran.as_millis() as u64,
+                actor = %actor.id, name = %actor.name, key = %clinch_types::text::field(&actor.key.escaped()), turn = turn.what, ran_ms = ran.as_millis() as u64,
                 "a turn blocks its thread, which may delay other actors. Waiting belongs into `.await`, long \
                  computing into `tokio::task::spawn_blocking`"
             );

@@ -85,7 +85,7 @@ impl Misreads {
              `#[serde(alias = \"old\")]`, or raise `version` to remove them; `clinch actors check` lists the actors that have them"
         );
         if *times == 10u64.pow(times.ilog10()) {
-            tracing::warn!(actor = %actor.id, name = %actor.name, key = %actor.key.escaped(), times = *times, "an actor has woken, and {message}");
+            tracing::warn!(actor = %actor.id, name = %actor.name, key = %clinch_types::text::field(&actor.key.escaped()), times = *times, "an actor has woken, and {message}");
         }
         self.note(
             (actor.id, Misread::Fields),

@@ -37,6 +37,7 @@ pub fn layer(filter: EnvFilter) -> impl Layer<Registry> {
         .with_ansi(colours)
         // These errors are printed with a macro that panics when the reader of stderr has ended.
         .log_internal_errors(false)
+        .fmt_fields(super::log_fields::QuotedFields)
         .event_format(super::log_actor::format(colours))
         .with_filter(log_filter::replaceable(filter).and(shows_no_data()))
 }

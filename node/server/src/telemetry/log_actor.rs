@@ -8,6 +8,7 @@ use std::sync::Once;
 use std::time::Duration;
 
 use clinch_shard::with_running_turn;
+use clinch_types::text;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::{Event, Subscriber};
@@ -44,8 +45,8 @@ where
             format!(
                 "type={} key={} action={}",
                 actor.name,
-                actor.key.escaped(),
-                turn.what
+                text::field(&actor.key.escaped()),
+                text::field(turn.what)
             )
         });
         let Some(names) = names.filter(|_| event.metadata().target() != clinch_actor::trouble::LOG) else {
@@ -53,8 +54,7 @@ where
         };
         let mut line = String::new();
         self.0.format_event(context, Writer::new(&mut line), event)?;
-        // A key is a user's text, and the writer keeps escape characters in a coloured log.
-        writeln!(out, "{} {}", line.trim_end(), clinch_types::text::visible(&names))
+        writeln!(out, "{} {names}", line.trim_end())
     }
 }
 

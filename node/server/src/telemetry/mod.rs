@@ -3,6 +3,7 @@
 pub mod events;
 pub mod log;
 mod log_actor;
+mod log_fields;
 pub mod log_filter;
 mod log_queue;
 pub(crate) mod metric_names;
