@@ -32,7 +32,7 @@ pub fn setting(text: &str) -> Result<Table, String> {
     let as_word = |error| {
         let (name, word) = text.split_once('=').unwrap_or_default();
         let (name, word) = (name.trim(), Value::from(word.trim()));
-        if OVERRIDES.contains(&(name, Kind::Word)) {
+        if OVERRIDES.contains(&(name, Kind::Word)) || OVERRIDES.contains(&(name, Kind::Name)) {
             toml::from_str(&format!("{name}={word}"))
         } else {
             Err(error)
@@ -347,6 +347,7 @@ mod tests {
                 ("auth", _) => ("Tokens", "tokens"),
                 (_, Kind::Flag | Kind::FlagOrTime) => ("false", "false"),
                 (_, Kind::Number) => ("77", "77"),
+                ("backup.target" | "log", _) => ("Some", "Some"),
                 _ => ("some", "some"),
             };
             let config = with(&[(&variable(path), text)]).unwrap_or_else(|e| panic!("{path}: {e:#}"));

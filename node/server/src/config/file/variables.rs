@@ -21,6 +21,8 @@ pub(super) enum Kind {
     FlagOrTime,
     /// One of a few known words, in any case.
     Word,
+    /// A name, a folder or a URL, whose case counts. Like a word, it needs no quotes on the command line.
+    Name,
     /// Values separated by commas.
     List,
 }
@@ -40,7 +42,7 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
     ("code-version", Kind::Number),
     ("insecure", Kind::Flag),
     ("auth", Kind::Word),
-    ("log", Kind::Word),
+    ("log", Kind::Name),
     ("expose-errors", Kind::Flag),
     ("example-actors", Kind::Flag),
     ("trace-keys", Kind::Flag),
@@ -75,7 +77,7 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
     ("cluster.await-restore", Kind::Flag),
     ("cluster.trust-new-address", Kind::Flag),
     ("moves.bandwidth-mib", Kind::Number),
-    ("backup.target", Kind::Word),
+    ("backup.target", Kind::Name),
     ("backup.keys", Kind::Path),
     ("http.client-endpoint", Kind::Address),
     ("http.allowed-origins", Kind::List),
@@ -166,7 +168,7 @@ pub(super) fn parse(kind: Kind, typed: &str) -> anyhow::Result<Option<Value>> {
         return Ok(None);
     }
     let value = match kind {
-        Kind::Text | Kind::Address => Value::String(bare.to_owned()),
+        Kind::Text | Kind::Address | Kind::Name => Value::String(bare.to_owned()),
         Kind::Word => Value::String(bare.to_ascii_lowercase()),
         // Resolved later: the meaning depends on which folders exist.
         Kind::Path => Value::String(typed.to_owned()),
