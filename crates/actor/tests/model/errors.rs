@@ -323,6 +323,11 @@ async fn error_is_a_response_with_the_status_of_the_gateway_and_without_its_caus
         (too_low.into(), 400, r#""metadata":{"#),
         (overloaded.into(), 503, r#""code":"overloaded""#),
         (Error::internal("a secret"), 500, r#""code":"internal_error""#),
+        (
+            Error::new("sql", "failed", "no such table: secret"),
+            400,
+            r#""code":"failed""#,
+        ),
     ] {
         let (head, body) = axum_core::response::IntoResponse::into_response(error).into_parts();
         let body = http_body_util::BodyExt::collect(body).await.unwrap().to_bytes();
