@@ -1,6 +1,6 @@
 //! Keeps the fields of a stored state that the running code does not know.
 //!
-//! Invariant: a state that is written has all of them, or the write fails. Only the operator's setting lets them go.
+//! Invariant: a write keeps all these fields, or it fails. Only the setting `drop-unknown-fields` lets it delete them.
 //! Not here: finding them (`skipped`), KV values and items of collections (`context::partial_reads`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,15 +19,15 @@ use crate::Error;
 /// The key of an entry of the state's map, encoded.
 type Name = Vec<u8>;
 
-/// What the code has skipped of the state with which an actor woke.
+/// The fields that the code skipped when the actor woke and its state was decoded.
 #[derive(Debug)]
 pub struct UnknownFields {
     actor_type: &'static str,
-    /// Whether the operator allows their loss.
+    /// Whether `drop-unknown-fields` allows a write to delete them.
     may_drop: bool,
     paths: Vec<String>,
     stored: Vec<u8>,
-    /// The state as the code wrote it before any turn.
+    /// The state as the code encodes it before any turn has run.
     seen: Vec<u8>,
     /// `None` if the state counts as one field, as an enum or a list does.
     fields: Option<Fields>,
@@ -40,15 +40,15 @@ struct Fields {
     parts: Vec<Part>,
 }
 
-/// Stored top-level fields that are written back as long as the code leaves alone what it has made of them.
+/// Stored top-level fields with unknown data. They are written back as stored, unless the code changes the values that it read from them.
 #[derive(Debug, Default)]
 struct Part {
-    /// A skipped field in them, for messages.
+    /// The path of one skipped field, for error messages.
     path: String,
     stored: Vec<(Value, Value)>,
-    /// The fields that the code writes in their place, with sorted maps.
+    /// How the code encodes these fields while it has not changed them. Maps are sorted, so that the bytes can be compared.
     seen: BTreeMap<Name, Vec<u8>>,
-    /// Whether a new name may mean one of them. A reader with an `alias` refuses a state that has both names.
+    /// Whether a new field may be one of these under another name. Code with an `alias` cannot decode a state that has both names.
     may_be_renamed: bool,
 }
 
@@ -81,7 +81,7 @@ pub(crate) fn read<T: Serialize + DeserializeOwned>(
 }
 
 impl UnknownFields {
-    /// The paths of the first ones, such as `address.zip`.
+    /// The paths of the first skipped fields, such as `address.zip`.
     pub fn paths(&self) -> &[String] {
         &self.paths
     }
@@ -97,7 +97,7 @@ impl UnknownFields {
     /// Adds these fields to a state that the code has encoded.
     ///
     /// # Errors
-    /// `actor.state_too_new` if the code has changed what contains one, or may have renamed one.
+    /// `actor.state_too_new` if the code has changed a value that contains a skipped field, or may have renamed such a field.
     pub fn keep_in(&self, state: Vec<u8>) -> Result<Vec<u8>, Error> {
         if state == self.seen {
             return Ok(self.stored.clone());
@@ -110,7 +110,7 @@ impl UnknownFields {
             return Ok(state);
         };
         let mut left: BTreeMap<Name, usize> = entries.iter().map(|(key, _)| name_of(key)).zip(0..).collect();
-        // The order of a map may have a meaning, so what is written back takes the place of what it replaces.
+        // The order of a map may matter, so a stored entry goes to the position of the entry that it replaces.
         let mut places: Vec<Vec<(Value, Value)>> = entries.into_iter().map(|entry| vec![entry]).collect();
         for part in &fields.parts {
             let is_same = |(name, seen): (&Name, &Vec<u8>)| {
@@ -208,7 +208,7 @@ impl Fields {
             part.path.clone_from(path);
             part.stored.push(entry);
         }
-        // The code writes these under other names, and serde does not say under which.
+        // Fields that were read through an `alias` are written under other names. serde does not say which, so all new names count.
         let added = seen.into_iter().filter(|(name, _)| !names.contains(name));
         aliased.seen = added.map(|(name, value)| (name, sorted(value))).collect();
         parts.extend(

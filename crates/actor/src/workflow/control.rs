@@ -27,14 +27,14 @@ pub(crate) const RESULT: &str = "$workflowResult";
 /// The `&self` action that shows runs.
 pub(crate) const RUNS: &str = "$workflowRuns";
 
-/// How far ahead the schedule is while steps run. The next owner does not wait for it.
+/// The delay of a run's schedule while its steps run. A new owner continues the run without waiting for it.
 pub(super) const BUSY_AHEAD: Duration = Duration::from_secs(60);
-/// How far ahead the schedule of a parked run is. New code comes with a new owner, which does not wait for it.
+/// The delay of a parked run's schedule. It can be long: a deploy brings a new owner, which tries the run at once.
 pub(super) const PARKED_AHEAD: Duration = Duration::from_secs(3600);
-/// How long one call waits for a result. A longer one would count as slow, and wait for each planned change.
+/// How long one call waits for a result. A longer call would count as slow, and be held back during each split, drain or stop.
 const RESULT_WAIT: Duration = Duration::from_millis(400);
 
-/// The numbers after a cause that count as its later runs.
+/// A run's number begins as the hash of its cause, and grows by 1 for each new run of that cause. So many numbers belong to one cause.
 const RUNS_OF_CAUSE: u64 = 1 << 20;
 /// A little less than the time for which an idempotency key is remembered.
 const KEY_KEPT: Duration = Duration::from_secs(23 * 3600);
@@ -50,7 +50,7 @@ pub(super) enum Command {
     Retry,
     /// As `Retry`, but a failed run continues.
     Resume,
-    /// Says what these two would do with a failed run.
+    /// Says what `Retry` and `Resume` would do with a failed run.
     Plan,
     Discard,
     /// The schedule is due.
@@ -68,7 +68,7 @@ pub(super) fn plan(turn: &Turn, workflow: &str, due: WallMs) -> Result<(), Error
     turn.record(Effect::Schedule(ScheduleOp::Put(entry)))
 }
 
-/// Sets the schedule that belongs to this head, and returns its time.
+/// Sets the schedule of the run with this head, and returns when it is due. Removes it if the run has finished.
 fn plan_for(turn: &Turn, workflow: &str, head: &Head) -> Result<Option<WallMs>, Error> {
     if head.is_finished() {
         turn.record(Effect::Schedule(ScheduleOp::Cancel(schedule_id(workflow))))?;
@@ -82,7 +82,7 @@ fn plan_for(turn: &Turn, workflow: &str, head: &Head) -> Result<Option<WallMs>, 
     plan(turn, workflow, due).map(|()| Some(due))
 }
 
-/// Writes a head with its schedule, and returns the time of that.
+/// Writes a head and its schedule. Returns when the schedule is due.
 pub(super) fn store(turn: &Turn, workflow: &str, mut head: Head) -> Result<Option<WallMs>, Error> {
     head.ended = head.is_finished().then_some(turn.now);
     head.write(turn, workflow)?;
@@ -98,19 +98,20 @@ fn find(turn: &Turn, name: &str) -> Result<Workflow, Error> {
     })
 }
 
-/// Whether a start has the cause of the run before, or of one that it has followed.
+/// Whether the previous run has this cause, as its first run or as a later one.
 fn has_cause_of(before: &Head, cause: u64) -> bool {
     before.run.wrapping_sub(cause) < RUNS_OF_CAUSE
 }
 
-/// Whether the caller uses the idempotency key of the run before again after it has expired.
+/// Whether this start reuses the idempotency key of the previous run after that key has expired.
 fn has_expired(turn: &Turn, before: &Head) -> bool {
     turn.origin == Origin::Call
         && (turn.request_id() == turn.request || turn.request_id().seq == OF_KEYED_START)
         && before.began.after(KEY_KEPT) <= turn.now
 }
 
-/// The number of a new run. The same cause repeats the run before with its keys, unless that was undone or its key has expired.
+/// The number of a new run. A start with the cause of the previous run gets the same number, and so the same keys. It gets the next
+/// number if that run has failed, or its idempotency key has expired.
 fn number_of_run(turn: &Turn, cause: u64, before: Option<&Head>) -> u64 {
     let Some(before) = before.filter(|before| has_cause_of(before, cause)) else {
         return cause;
@@ -119,8 +120,8 @@ fn number_of_run(turn: &Turn, cause: u64, before: Option<&Head>) -> u64 {
     before.run.wrapping_add(is_new.into())
 }
 
-/// Begins a run with the commit of this exclusive turn, and deletes the records of the run before. Returns the number of the run.
-/// Only `is_again` replaces a run with an id.
+/// Begins a run with the commit of this exclusive turn, and deletes the records of the previous run. Returns the new run's number.
+/// A finished run that has an id is replaced only if `is_again` is set.
 pub(super) fn start(turn: &Arc<Turn>, name: &str, arguments: Vec<u8>, is_again: bool) -> Result<u64, Error> {
     let workflow = find(turn, name)?;
     let arguments = bounded(|| format!("the list of arguments of {name}"), arguments)?;
@@ -132,7 +133,7 @@ pub(super) fn start(turn: &Arc<Turn>, name: &str, arguments: Vec<u8>, is_again: 
         return Err(Error::new(GROUP, "already_running", message));
     }
     let cause = turn.cause_of(&[b"run", name.as_bytes()], &arguments);
-    // Beside nodes of the last release, a program may still start runs that cannot say `again`.
+    // Before the newest layout, a start may come from a program of the last release, which has no `.again()`.
     if let Some(before) = &before
         && workflow.id().is_some()
         && !is_again
@@ -149,7 +150,7 @@ pub(super) fn start(turn: &Arc<Turn>, name: &str, arguments: Vec<u8>, is_again: 
     let run = number_of_run(turn, cause as u64, before.as_ref());
     let repeated = before.as_ref().filter(|before| before.run == run);
     let generation = repeated.map_or(0, |before| before.generation.wrapping_add(1));
-    // Such a schedule may have fired at layout 7, before a restore.
+    // A schedule from before layout 8 has no stored cause. It may already have started this run at layout 7, before a restore.
     let is_cause = !turn.fires_without_cause();
     let hashes_inputs = is_cause
         && repeated.map_or_else(
@@ -331,7 +332,7 @@ pub(crate) async fn result(turn: Arc<Turn>, mut args: Args) -> Result<Vec<u8>, E
         match (head.phase, head.parked) {
             (Phase::Done(value), _) => return Ok([&[0x81], &value[..]].concat()),
             (Phase::Failed(failure), _) => return Err(failure.to_error()),
-            // Not at once: this code may be about to resume the run.
+            // Do not fail at once: this code may be about to resume the run.
             (_, Some(why)) if is_late => return Err(Error::new(GROUP, "parked", why)),
             _ if is_late => return Ok(vec![0x80]),
             _ => is_late = tokio::time::timeout_at(until, left).await.is_err(),

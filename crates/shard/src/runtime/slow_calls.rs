@@ -1,4 +1,5 @@
-//! Which actions of a shard are slow, and the work that is held back so that a planned change finds a moment without them.
+//! Learns which actions of a shard are slow. During a planned change, such as a split or a stop, it holds back new calls of those
+//! actions until the running ones have ended.
 //!
 //! Invariant: held work has not begun, so this owner or the next one can run it. The work of a connection keeps its order, and so do the
 //! schedules of an actor.
@@ -18,14 +19,14 @@ use crate::diagnostics::running::RunningTurns;
 
 /// How long all calls of a shard wait in the last stage of a change. An action that takes longer is slow.
 pub const LAST_STAGE_MAX: Duration = Duration::from_millis(500);
-/// How long a change waits for slow turns: for those of 30 s.
+/// How long a change waits for slow turns. A turn of 30 s fits into it.
 pub const WIND_DOWN_MAX: Duration = Duration::from_secs(31);
 /// How long an action counts as slow after its last slow turn, and how long its longest turn counts.
 const SLOW_KEPT: Duration = Duration::from_secs(600);
 const LONGEST_KEPT: Duration = Duration::from_secs(60);
-/// What a held call needs besides the time of its action, to reach the next owner.
+/// The time that a held call needs to reach the next owner, in addition to the time of its action.
 const RESERVE: Duration = Duration::from_secs(2);
-/// A change that has not asked for this time is no longer wanted.
+/// A change counts as abandoned if it has not called [`SlowCalls::ask`] for this long.
 const LAPSES_AFTER: Duration = Duration::from_secs(5);
 /// Pause after an attempt that was given up. It doubles with each further one.
 const AGAIN_MIN: Duration = Duration::from_secs(2);
@@ -46,7 +47,7 @@ struct Stage {
     /// Whether the change happens in any case, as a stop does.
     is_certain: bool,
     interrupts: bool,
-    /// Whether slow work has begun that could not wait.
+    /// Whether a slow call had no time left to wait, and has begun. A change that can wait then gives up this attempt.
     is_overtaken: bool,
 }
 
@@ -67,23 +68,23 @@ pub(crate) struct SlowCalls {
     /// By type and action.
     lengths: BTreeMap<(Arc<str>, &'static str), Length>,
     stage: Option<Stage>,
-    /// Since when the last stage lasts.
+    /// When the last stage began, in which all calls wait.
     closed: Option<Instant>,
-    /// When a change that can wait has last asked.
+    /// When a change that can be postponed last called [`SlowCalls::ask`].
     asked: Option<Instant>,
     failures: u32,
     again_at: Option<Instant>,
     interrupts_until: Option<Instant>,
     held: Vec<(ActorId, Work)>,
-    /// The connections and the actors that have held work, and held firings.
+    /// The connections with held work, and the actors with held firings.
     conns: BTreeSet<ConnId>,
     firing: BTreeSet<ActorId>,
-    /// When the first held call needs its remaining time.
+    /// The earliest time at which a held call must begin, to end before its deadline.
     due: Option<Instant>,
 }
 
 impl SlowCalls {
-    /// Notes a turn that has not ended in place.
+    /// Records the length of a turn that did not finish at once.
     pub(crate) fn ended(&mut self, turn: &Turn, now: Instant) {
         let took = now - turn.began;
         if took < LAST_STAGE_MAX {
@@ -103,7 +104,7 @@ impl SlowCalls {
         (length.at.elapsed() < SLOW_KEPT).then_some(length.took)
     }
 
-    /// Counts the actions as slow whose first slow turn still runs.
+    /// Marks an action as slow while its first slow turn is still running.
     fn learn(&mut self, running: &RunningTurns) {
         let at = Instant::now();
         for turn in running
@@ -124,7 +125,7 @@ impl SlowCalls {
             .filter(|turn| self.length(&turn.actor.name, turn.what).is_some())
     }
 
-    /// Whether a turn runs that no change can wait for.
+    /// Whether a turn has already run for longer than a change waits.
     fn has_overlong(&self, running: &RunningTurns) -> bool {
         let oldest = running.iter().next();
         oldest.is_some_and(|turn| turn.began.elapsed() >= WIND_DOWN_MAX)
@@ -155,12 +156,12 @@ impl SlowCalls {
         self.slow(running).next().is_none()
     }
 
-    /// Lets the changes that ask in the next seconds cut turns off.
+    /// Allows changes to interrupt running turns, for [`INTERRUPTS_FOR`].
     pub(crate) fn interrupt(&mut self) {
         self.interrupts_until = Some(Instant::now() + INTERRUPTS_FOR);
     }
 
-    /// Whether the last stage no longer waits for turns. Fast ones have had their time.
+    /// Whether the last stage no longer waits for turns. It first gives fast turns half of its time.
     pub(crate) fn interrupts(&self) -> bool {
         self.stage.as_ref().is_some_and(|stage| stage.interrupts)
             && self.closed.is_some_and(|at| at.elapsed() >= LAST_STAGE_MAX / 2)
@@ -171,7 +172,7 @@ impl SlowCalls {
         self.closed.get_or_insert_with(Instant::now);
     }
 
-    /// The last stage has ended, and the ownership has not.
+    /// The last stage has ended without a change of owner, so calls run again.
     pub(crate) fn open(&mut self) {
         self.closed = None;
         self.give_up();
@@ -254,9 +255,9 @@ impl SlowCalls {
         self.conns.contains(&conn)
     }
 
-    /// Whether slow work has the time to wait. If not, the change must give way. `max` limits the held work.
+    /// Whether slow work can wait and still meet its deadline. If not, it runs, and delays the change. `max` limits the held work.
     pub(crate) fn may_wait(&mut self, work: &Work, length: Duration, max: usize) -> bool {
-        // A send is tried again for ever.
+        // A send has no deadline to meet, because its sender repeats it.
         let call = work.call().filter(|call| call.send.is_none());
         let needs = length.min(WIND_DOWN_MAX) + RESERVE;
         let due = call.map(|call| call.deadline.checked_sub(needs).unwrap_or(call.arrived));
@@ -282,7 +283,7 @@ impl SlowCalls {
         &self.held
     }
 
-    /// Removes it.
+    /// Removes the held work.
     pub(crate) fn take_held(&mut self) -> Vec<(ActorId, Work)> {
         (self.conns, self.firing, self.due) = Default::default();
         std::mem::take(&mut self.held)
