@@ -40,7 +40,7 @@ export const overload = {
     const { handle, id, conn, release } = await blocked(key);
     const refusal = await Promise.race(Array.from({ length: 1100 }, () => conn.order().catch((error) => error)));
     assert.equal(refusal.code, "actor_overloaded");
-    assert.match(await (await post(id, "order")).text(), /1024 transactions wait/);
+    assert.match(await (await post(id, "order")).text(), new RegExp(`actor ${id} has not started the call: .*1024 transactions wait`));
     await conn.dispose();
     await delay(1200);
     await release();

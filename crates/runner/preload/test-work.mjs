@@ -178,6 +178,15 @@ export const work = {
     await tidied(handle);
     await until(() => sends(id), (all) => all.length === 0);
   },
+  async "large work is deleted in its actor when an operator drops it"(key) {
+    const handle = client.private.getOrCreate([key], { params: "password" });
+    const id = await handle.resolve();
+    await handle.plan({ name: "a", effect: "state", failures: 1 }, 200_000);
+    await listed(id);
+    assert.equal((await sends(id, "drop")).length, 1);
+    await tidied(handle);
+    assert.equal((await attempts(handle)).length, 1);
+  },
   async "failed work stays in its actor until a node takes it"(key) {
     const { handle, id } = await open("planner", key);
     relay.withoutList.add(id);

@@ -35,6 +35,9 @@ const LATE_LOOK: Duration = Duration::from_millis(50);
 /// Bytes of a response. It goes to the gateway in one message.
 const RESPONSE_MAX: usize = 8 << 20;
 
+/// The transactions that the preload lets wait in one actor.
+const WAITING_MAX: u64 = 1024;
+
 /// The keys that have a task on this node. The token is cancelled at its end.
 #[derive(Default)]
 pub(crate) struct KeysInUse(Mutex<BTreeMap<(ActorId, String), CancellationToken>>);
@@ -96,10 +99,24 @@ impl KeyedCall {
         let down = passed
             .unwrap_or_else(|_| Down::perhaps(format!("the actor has not answered within {RUN_MAX:?}")));
         let (recorded, down) = match down {
-            Down::Response(head) if is_message && may_be_accepted_later(&head) => (
-                None,
-                response(&self.key, self.answer_in(&head), Idempotency::First).map(Down::Response),
-            ),
+            Down::Response(head) if !self.key.is_http && is_overloaded(&head, self.store.id) => {
+                let what = format!("the queue of actor {}", self.store.id);
+                (
+                    None,
+                    Err(CallError::Overloaded {
+                        what,
+                        limit: WAITING_MAX,
+                    }),
+                )
+            }
+            Down::Response(head)
+                if (is_message && may_be_accepted_later(&head)) || is_overloaded(&head, self.store.id) =>
+            {
+                (
+                    None,
+                    response(&self.key, self.answer_in(&head), Idempotency::First).map(Down::Response),
+                )
+            }
             Down::Response(head) => {
                 let answer = self.answer_in(&head);
                 let recorded = match &answer {
@@ -257,6 +274,13 @@ fn response(key: &CallKey, answer: Answer, idempotency: Idempotency) -> Result<R
     head.headers
         .push((RESULT_HEADER.to_owned(), idempotency.name().to_owned()));
     Ok(head)
+}
+
+/// Whether the preload has refused this very call, at a limit of its actor. The code does not tell that, because an action that has run may
+/// pass on the refusal of a call that it has made. Each encoding has the message as plain bytes.
+fn is_overloaded(head: &ResponseHead, actor: ActorId) -> bool {
+    head.status >= 400
+        && String::from_utf8_lossy(&head.body).contains(&format!("actor {actor} has not started the call"))
 }
 
 /// Whether a message was refused because its queue is full or not declared. The error has the encoding of the request: JSON, CBOR or BARE.

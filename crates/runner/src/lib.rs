@@ -42,7 +42,7 @@ mod sql;
 mod storage;
 mod tunnel;
 
-pub use callers::{ActorSocket, HostedActor, NO_RUNNER, Request, Response, SocketEvent, Upload};
+pub use callers::{ActorSocket, HostedActor, NO_RUNNER, OnDestroy, Request, Response, SocketEvent, Upload};
 pub use calls::{ActorCalls, EndedCall, FailedCall, ON_QUEUE_SEND, ON_REQUEST, Report, RunningCall, Watch};
 pub use clinch_actor::trace::Source;
 pub use directory::{RunnerInfo, RunnerStatus};

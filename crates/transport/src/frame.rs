@@ -34,6 +34,8 @@ pub(crate) enum FrameType {
     Request,
     Reply,
     Refusal,
+    /// The caller of the request with this correlation number has gone. The last release refuses it, and nobody waits for that refusal.
+    Gone,
     /// A type of a later release.
     Unknown(u8),
 }
@@ -44,6 +46,7 @@ impl FrameType {
             Self::Request => 1,
             Self::Reply => 2,
             Self::Refusal => 3,
+            Self::Gone => 4,
             Self::Unknown(number) => number,
         }
     }
@@ -53,6 +56,7 @@ impl FrameType {
             1 => Self::Request,
             2 => Self::Reply,
             3 => Self::Refusal,
+            4 => Self::Gone,
             other => Self::Unknown(other),
         }
     }

@@ -182,6 +182,15 @@ impl Responder {
         self.answer(Err(refusal));
     }
 
+    /// Whether the caller has dropped its call of [`Class::Action`], or the connection is lost. It says nothing about the deadline.
+    pub fn is_caller_gone(&self) -> bool {
+        match &self.to {
+            Some(AnswerTo::Wire(lane)) => lane.is_caller_gone(self.correlation),
+            Some(AnswerTo::Local(tx)) => tx.is_closed(),
+            None => false,
+        }
+    }
+
     fn answer(&mut self, answer: Result<Bytes, Refusal>) {
         match self.to.take() {
             Some(AnswerTo::Wire(lane)) => lane.answer(self.correlation, self.kind, answer),

@@ -440,6 +440,26 @@ async fn an_acceptor_with_too_many_open_requests_refuses_more() {
 }
 
 #[tokio::test]
+async fn the_handler_learns_whose_caller_has_gone() {
+    let (one, mut two) = pair(TransportConfig::default());
+    let call = |kind| one.transport.call(TWO, Class::Action, kind, Bytes::new(), LONG);
+    let mut calls = [Box::pin(call(SILENT)), Box::pin(call(SILENT))];
+    let mut held = Vec::new();
+    for pending in &mut calls {
+        tokio::select! {
+            answer = pending => panic!("{answer:?}"),
+            inbound = two.next_request() => held.push(inbound.responder),
+        }
+    }
+    let [leaving, _staying] = calls;
+    drop(leaving);
+    // It follows the notice on the same stream.
+    call(ECHO).await.unwrap();
+    assert!(held[0].is_caller_gone());
+    assert!(!held[1].is_caller_gone());
+}
+
+#[tokio::test]
 async fn a_dropped_call_frees_its_place() {
     let ca = ca("test");
     let config = TransportConfig {

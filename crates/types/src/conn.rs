@@ -262,7 +262,7 @@ mod tests {
         };
         let error = client.check().unwrap_err();
         assert!(
-            error.message.contains("16385") && error.message.contains("16384"),
+            error.message.contains("1048577") && error.message.contains("1048576"),
             "{error}"
         );
     }

@@ -17,6 +17,14 @@ pub const CALL: &str = "@call";
 /// [`FailedWork`](crate::sends::FailedWork): the action, the secret and the work.
 pub const RETRY: &str = "clinch.retry";
 
+/// The text of the refusal of a push. The message would stay in the storage actor, where no code receives it.
+pub const NO_PUSH: &str =
+    "Rust cannot push to a queue of a TypeScript actor: call an action that uses `c.queue.send`";
+
+/// The text of the refusal of a client's call that has reached a storage actor.
+pub const NOT_LEARNED: &str =
+    "this gateway has not learned yet that the actor is a TypeScript actor: try again";
+
 const ARRAY: u8 = 0x80;
 // Both with a length of 32 bits.
 const TEXT: u8 = 0x7a;

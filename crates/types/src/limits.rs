@@ -44,16 +44,17 @@ pub const SCHEDULES_MAX: usize = 1000;
 pub const OUTBOX_MAX: usize = 1000;
 /// Maximum connections of one actor.
 pub const CONNS_MAX: usize = 10_000;
-/// Maximum size of encoded connection parameters, in bytes.
-pub const PARAMS_MAX: usize = 4 << 10;
+/// Maximum size of encoded connection parameters, in bytes. They come in a header, so see [`HEADERS_MAX`].
+pub const PARAMS_MAX: usize = HEADERS_MAX;
 /// Maximum size of an encoded connection state, in bytes.
 pub const CONN_STATE_MAX: usize = 64 << 10;
 /// Maximum event subscriptions of one connection.
 pub const SUBSCRIPTIONS_MAX: usize = 256;
 /// Maximum length of an event name, in bytes.
 pub const EVENT_NAME_MAX: usize = 128;
-/// Maximum bytes of the headers sent with a call, names and values.
-pub const HEADERS_MAX: usize = 16 << 10;
+/// Maximum bytes of the headers sent with a call, names and values. Clients meet the lower limit of the gateway first, which also holds for
+/// TypeScript actors.
+pub const HEADERS_MAX: usize = 1 << 20;
 /// Maximum size of a raw WebSocket message, in bytes.
 pub const RAW_MESSAGE_MAX: usize = 1 << 20;
 /// Default maximum body of a raw HTTP request, in bytes. An actor type changes it with `request_body_max`.
@@ -66,6 +67,8 @@ pub const HTTP_PIECE_MAX: usize = 64 << 10;
 pub const URI_MAX: usize = 8 << 10;
 /// Maximum calls queued for one actor.
 pub const ACTOR_QUEUE_MAX: usize = 1024;
+/// How long a call must have waited before it is dropped because its caller has gone.
+pub const ABANDONED_AFTER: std::time::Duration = std::time::Duration::from_secs(1);
 /// Maximum length of a chain of actors that call each other.
 pub const CHAIN_MAX: usize = 64;
 /// Maximum frame between nodes, or between a client and a node, in bytes: one input and its header.

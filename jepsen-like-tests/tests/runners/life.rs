@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use clinch::Registry;
 use clinch::simulate::Simulate as _;
+use clinch::{ActorId, RawHandle, Registry};
+use clinch_types::Target;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
@@ -42,6 +43,13 @@ fn place(run: &Run) -> Option<(String, String)> {
         .map(|(_, runner, id, _)| (runner.clone(), id.clone()))
 }
 
+fn starts(run: &Run) -> u32 {
+    let runners = run.runners.iter().flatten();
+    runners
+        .map(|(runner, _)| runner.starts.load(Ordering::Relaxed))
+        .sum()
+}
+
 fn status_of(run: &mut Run, request: String) -> anyhow::Result<Option<u16>> {
     let answer = run.at_first(|node, _| async move { http(&node, &request, "").await })?;
     Ok(answer.map(|(status, _)| status))
@@ -50,12 +58,6 @@ fn status_of(run: &mut Run, request: String) -> anyhow::Result<Option<u16>> {
 #[test]
 fn destruction_starts_an_actor_that_sleeps() -> anyhow::Result<()> {
     let mut run = start()?;
-    let starts = |run: &Run| -> u32 {
-        let runners = run.runners.iter().flatten();
-        runners
-            .map(|(runner, _)| runner.starts.load(Ordering::Relaxed))
-            .sum()
-    };
     run.read("calm")?;
     let (_, id) = place(&run).unwrap();
     run.advance(Duration::from_secs(5));
@@ -64,6 +66,37 @@ fn destruction_starts_an_actor_that_sleeps() -> anyhow::Result<()> {
     assert_eq!(status_of(&mut run, request.clone())?, Some(200));
     assert_eq!(starts(&run), before + 1);
     assert_ne!(status_of(&mut run, request)?, Some(200));
+    Ok(())
+}
+
+#[test]
+fn destruction_skips_the_hook_only_if_it_is_asked_to() -> anyhow::Result<()> {
+    let mut run = start()?;
+    run.read("calm")?;
+    let (_, id) = place(&run).unwrap();
+    run.advance(Duration::from_secs(5));
+    assert_eq!(place(&run), None);
+    let before = starts(&run);
+    let request = format!("DELETE /actors/{id}?skip-hook=true&namespace=default");
+    assert_eq!(status_of(&mut run, request.clone())?, Some(200));
+    assert_eq!(starts(&run), before);
+    assert_ne!(status_of(&mut run, request)?, Some(200));
+    Ok(())
+}
+
+#[test]
+fn rust_handle_by_id_can_neither_push_nor_destroy() -> anyhow::Result<()> {
+    let mut run = start()?;
+    run.read("calm")?;
+    let id: ActorId = place(&run).unwrap().1.parse().unwrap();
+    let refusals = run.at_first(|node, _| async move {
+        let handle = RawHandle::new(Arc::new(node.cluster().clone()), Target::Id(id));
+        let pushed = handle.queue::<u32>("jobs").push(1).await;
+        [pushed.err(), handle.destroy().await.err()]
+    })?;
+    for refusal in refusals {
+        assert!(refusal.is_some_and(|error| error.is("actor", "invalid_request")));
+    }
     Ok(())
 }
 

@@ -212,10 +212,8 @@ impl RawHandle {
         let mut handle = self.clone();
         if self.is_hosted() {
             handle.encoded = None;
-            // The message would stay in its storage actor, where no code receives it.
-            handle.target = Err(Error::invalid_request(
-                "Rust cannot push to a queue of a TypeScript actor: call an action that uses `c.queue.send`",
-            ));
+            // Its owner would refuse it, too, but a turn that sends it would not learn that.
+            handle.target = Err(Error::invalid_request(hosted::NO_PUSH));
         }
         QueueHandle::new(handle, name.into())
     }
@@ -236,7 +234,7 @@ impl RawHandle {
         Ok(self.call::<()>(Ok(CallOp::Create)).perform().await?.meta.actor)
     }
 
-    /// Destroys the actor permanently.
+    /// Destroys the actor permanently. A TypeScript actor refuses that: call an action that uses `c.destroy()`.
     ///
     /// # Errors
     /// Any error of a call.

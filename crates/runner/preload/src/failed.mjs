@@ -24,6 +24,8 @@ const WORK_MAX = 60_000;
 const [SOON_MS, LATER_MS] = [10_000, 3_600_000];
 /** The characters of an action or a queue that are shown. */
 const NAME_MAX = 100;
+/** Before the key of long work, it says that an operator has dropped the work. */
+const FORGET = "clinch.forget ";
 const CBOR_NULL = 0xf6;
 
 /**
@@ -40,10 +42,11 @@ export function failedRecord({ gate, attempt }, work, { code, cause, count, hasC
   const [id, text] = [randomUUID(), JSON.stringify(work)];
   const what = fire ? `${fire.name ? "a firing of a recurring" : "a"} schedule` : "a message";
   const outcome = hasChanged ? `attempt ${count} had changed something` : `${count === 1 ? "its attempt" : `${count} attempts`} changed nothing`;
-  const large = Buffer.byteLength(text) > WORK_MAX ? LARGE + (series ?? id) : undefined;
+  const large = Buffer.byteLength(text) > WORK_MAX ? LARGE + (series ?? "") + id : undefined;
   const record = { id, series, action: wellFormed((fire ? name : `push:${name}`).slice(0, NAME_MAX)), code, message: wellFormed(`it was ${what}, and ${outcome}: ${cause}`), work: large ?? text };
   /** @type {Statement[]} */
   const statements = [[SQL.put, SECRET, (gate.secret ??= randomUUID())], [SQL.put, FAILED + (series ?? id), JSON.stringify(record)]];
+  if (series) statements.push([SQL.forgetLarge, LARGE + series, id]);
   if (large) statements.push([SQL.put, large, text]);
   return statements;
 }
@@ -108,6 +111,7 @@ function lastText(args) {
  * @param {string} text
  */
 async function putBack(gate, text) {
+  if (text.startsWith(FORGET + LARGE)) return void (await commit(gate, [[SQL.forget, JSON.stringify([text.slice(FORGET.length)])]]));
   const isLarge = text.startsWith(LARGE);
   const stored = isLarge ? (await query(gate, [SQL.get, text]))[0]?.[0] : text;
   // An earlier call has put it back.

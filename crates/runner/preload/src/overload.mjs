@@ -41,6 +41,8 @@ function loadOf(gate) {
 
 /** @type {(message: string) => Error} */
 const overloaded = (message) => errorForCaller("actor_overloaded", message);
+/** @type {(gate: Gate) => string} The node knows these words. It records no answer that has them, and tries a send again. */
+const notStarted = ({ actorId }) => `actor ${actorId} has not started the call`;
 const dropped = () => overloaded("the call has not run, because its caller stopped waiting before its turn");
 
 /** @param {Call} call RivetKit gives each HTTP call a connection, too, and removes that when its caller leaves. */
@@ -61,12 +63,21 @@ const withActions = (callbacks, change) => ({
 export const withLimit = (callbacks, timeoutMs = Infinity) => withActions(callbacks, (action) => async (error, payload) => {
   if (!payload?.conn) return action(error, payload);
   const { ctx, conn } = payload;
-  const load = loadOf(gateOf(ctx));
-  if (load.calls >= CALLS_MAX) throw overloaded(`the actor has ${CALLS_MAX} calls in flight`);
-  if (load.transactions >= TRANSACTIONS_MAX) throw overloaded(`the queue of the actor is full: ${TRANSACTIONS_MAX} transactions wait`);
+  const gate = gateOf(ctx);
+  const load = loadOf(gate);
+  if (load.calls >= CALLS_MAX) throw overloaded(`${notStarted(gate)}: it has ${CALLS_MAX} calls in flight`);
+  if (load.transactions >= TRANSACTIONS_MAX) throw overloaded(`${notStarted(gate)}: its queue is full, ${TRANSACTIONS_MAX} transactions wait`);
   calls.set(payload, { ctx, conn, load, arrived: performance.now(), timeoutMs });
   load.calls++;
-  return action(error, payload).finally(() => load.calls--);
+  try {
+    return await action(error, payload);
+  } catch (thrown) {
+    // This call has run. It passes on the refusal of another one to the same actor.
+    if (thrown instanceof Error && thrown.message.includes(notStarted(gate))) thrown.message = thrown.message.replaceAll(notStarted(gate), "an inner call was refused");
+    throw thrown;
+  } finally {
+    load.calls--;
+  }
 });
 
 /** @type {(callbacks: Native) => Native} Goes directly around the program's actions. */

@@ -127,6 +127,8 @@ export const SQL = {
 
   get: "SELECT CAST(value AS TEXT) FROM _rivet_meta WHERE key = ?",
   put: "INSERT OR REPLACE INTO _rivet_meta (key, value) VALUES (?, CAST(? AS BLOB))",
+  // It takes the key of a series without the id that ends it, and any id.
+  forgetLarge: `DELETE FROM _rivet_meta WHERE key GLOB '${LARGE}*' AND substr(key, 1, length(key) - length(?2)) = ?1`,
   forgetUnchanged: "DELETE FROM _rivet_meta WHERE key = ? AND value = CAST(? AS BLOB)",
   forget: "DELETE FROM _rivet_meta WHERE key IN (SELECT value FROM json_each(?))",
   forgetSchedules: `DELETE FROM _rivet_meta WHERE key GLOB '${SCHEDULE}*' OR key GLOB '${FIRED}*'`,

@@ -1,36 +1,34 @@
 //! The destruction of an actor that sleeps. It is started for its `onDestroy`, like for any call.
 //!
-//! Invariant: the hook is skipped only if the actor has no data, or no code that starts. A pool whose runners are away refuses instead.
+//! Invariant: the hook is skipped only if the actor has never had data of its own, or if the caller has asked for that. Otherwise a
+//! destruction whose hook cannot run is refused.
 
-use clinch_types::{ActorId, CallError};
+use clinch_types::{ActorError, ActorId, CallError, code, group};
 
-use super::{Call, HostedActor, Located, not_executed};
+use super::{Call, Located, NO_RUNNER, START_FAILED, start_failed};
 use crate::runners::Runners;
 use crate::storage::messages::{Change, Found};
 use crate::storage::{change, import};
 
+/// Whether an actor that sleeps is started for its `onDestroy`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OnDestroy {
+    /// It is, or the destruction is refused.
+    Run,
+    /// It is not.
+    Skip,
+}
+
 impl Call<'_> {
-    /// For an actor without a place. An earlier failure does not count, because its cause may be over.
-    pub(super) async fn cannot_run_hook(&mut self, found: &Found) -> Result<bool, CallError> {
+    /// Whether an actor without a place must be started. An earlier failure does not count, because its cause may be over.
+    pub(super) fn needs_hook(&mut self, found: &Found) -> Result<bool, CallError> {
         let first = *self.slept_after.get_or_insert(found.generation);
-        let has_failed = found
-            .failure
-            .as_deref()
-            .is_some_and(|message| message == import::UNFINISHED || found.generation > first);
-        if found.generation == 0 || has_failed {
-            return Ok(true);
+        match found.failure.as_deref() {
+            _ if found.generation == 0 || self.on_destroy == OnDestroy::Skip => Ok(false),
+            Some(message) if message == import::UNFINISHED => Ok(false),
+            Some(message) if found.generation > first => Err(start_failed(self.actor.name(), message)),
+            _ => Ok(true),
         }
-        let (runners, namespace, name) = (self.runners, self.actor.namespace(), self.actor.name());
-        let of_pool = runners
-            .directory
-            .all(|runner| runner.namespace == namespace && runner.pool == found.pool);
-        if of_pool.iter().any(|runner| runner.runs(name)) {
-            return Ok(false);
-        }
-        let pools = runners.pools.recent(namespace).await.map_err(not_executed)?;
-        // Its pool was removed, or its type from the program.
-        let is_retired = !pools.pools.contains_key(&found.pool) || !of_pool.is_empty();
-        Ok(is_retired && pools.serverless(&found.pool).is_none())
     }
 }
 
@@ -42,10 +40,20 @@ pub(super) async fn without_hook(runners: &Runners, id: ActorId) -> Result<Locat
     })
 }
 
-pub(super) fn no_runner(actor: &HostedActor, pool: &str) -> String {
-    format!(
-        "pool {pool:?} of namespace {:?} has no runner for the `onDestroy` of the actor {:?}: start one, or give the pool up with `clinch pools rm`",
-        actor.namespace(),
-        actor.name()
-    )
+/// Adds the way out to an error which says that the hook cannot run.
+pub(super) fn with_advice(error: CallError) -> CallError {
+    match error {
+        CallError::Failed(error)
+            if error.is(group::GUARD, NO_RUNNER)
+                || error.is(group::GUARD, START_FAILED)
+                || error.is(group::ACTOR, code::PAUSED) =>
+        {
+            let message = format!(
+                "{}. So its `onDestroy` cannot run: `clinch actors destroy --skip-hook` destroys it without",
+                error.message
+            );
+            CallError::Failed(ActorError { message, ..error })
+        }
+        error => error,
+    }
 }

@@ -18,6 +18,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
+pub use self::destroy::OnDestroy;
 pub use self::http::{Request, Response, Upload};
 pub(crate) use self::names::Names;
 pub(crate) use self::websocket::Sleepers;
@@ -198,6 +199,7 @@ struct Call<'a> {
     has_waited: bool,
     /// The last generation when a destruction first found the actor without a place.
     slept_after: Option<u32>,
+    on_destroy: OnDestroy,
 }
 
 impl Call<'_> {
@@ -329,8 +331,7 @@ impl Call<'_> {
                 None => Located::Wait("its serverless runner has not connected yet".to_owned()),
             });
         }
-        let skips_hook =
-            matches!(self.purpose, Purpose::Destroy) && Box::pin(self.cannot_run_hook(&found)).await?;
+        let skips_hook = matches!(self.purpose, Purpose::Destroy) && !self.needs_hook(&found)?;
         match (&self.purpose, &found.failure) {
             (Purpose::MoveAway | Purpose::Sleep, _) => return Ok(Located::Done),
             (Purpose::Destroy, _) if skips_hook => return Box::pin(destroy::without_hook(runners, id)).await,
@@ -380,10 +381,7 @@ impl Call<'_> {
                     .map_err(|problem| start_failed(&actor.name, &problem))?,
             }
         }
-        let reason = match self.purpose {
-            Purpose::Destroy => destroy::no_runner(actor, &found.pool),
-            _ => runners.no_runner(actor, &found.pool),
-        };
+        let reason = runners.no_runner(actor, &found.pool);
         match self.without_runner.get_or_insert_with(Instant::now).elapsed() >= RUNNER_WAIT {
             true => Err(ActorError::new(group::GUARD, NO_RUNNER, reason).into()),
             false => Ok(Located::Wait(reason)),
@@ -410,6 +408,7 @@ impl Runners {
             without_runner: None,
             has_waited: false,
             slept_after: None,
+            on_destroy: OnDestroy::Run,
         }
     }
 
@@ -505,12 +504,20 @@ impl Runners {
     /// Destroys an actor. One that sleeps is started first, so that its hook runs.
     ///
     /// # Errors
-    /// As any call.
-    pub async fn destroy(self: &Arc<Self>, actor: &HostedActor) -> Result<(), CallError> {
-        self.call(actor, Purpose::Destroy)
-            .open(None, OWN_MAX)
+    /// As any call. So it is refused if the actor cannot be started, unless `on_destroy` skips that.
+    pub async fn destroy(
+        self: &Arc<Self>,
+        actor: &HostedActor,
+        on_destroy: OnDestroy,
+    ) -> Result<(), CallError> {
+        let call = Call {
+            on_destroy,
+            ..self.call(actor, Purpose::Destroy)
+        };
+        call.open(None, OWN_MAX)
             .await
             .map(drop)
+            .map_err(destroy::with_advice)
     }
 
     /// The token that the runner wants for its inspector. Starts the actor, because its first start draws the token.

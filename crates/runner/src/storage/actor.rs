@@ -109,8 +109,11 @@ pub(super) fn refuse_clients<A: Actor>(c: &Ctx<A>) -> Result<(), Error> {
     if c.conn().is_err() && c.headers().is_empty() {
         return Ok(());
     }
-    let message = "this gateway has not learned yet that the actor is a TypeScript actor: try again";
-    Err(Error::new(group::GUARD, code::SERVICE_UNAVAILABLE, message))
+    Err(Error::new(
+        group::GUARD,
+        code::SERVICE_UNAVAILABLE,
+        hosted::NOT_LEARNED,
+    ))
 }
 
 /// Decodes the argument of [`READ`] or [`WRITE`].

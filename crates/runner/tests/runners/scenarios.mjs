@@ -6,6 +6,7 @@ import { Score, inParallel } from "./lib/checks.mjs";
 import { Cluster } from "./lib/cluster.mjs";
 import { Ledger } from "./lib/ledger.mjs";
 import asOnRivet from "./scenarios/as-on-rivet.mjs";
+import callers from "./scenarios/callers.mjs";
 import creation from "./scenarios/creation.mjs";
 import dev from "./scenarios/dev.mjs";
 import engine from "./scenarios/engine.mjs";
@@ -141,7 +142,7 @@ async function runGroup(group, job) {
 // The longest first.
 const groups = [
 	moves, engine, upgrades, ...imports(opt.all), kills, keys, guides, stops, replacing, up, parts, starts, inspect, trouble, worker, oldServerless,
-	...asOnRivet, rustSdk, regions, ...patches, erasing, images, bank, dev, find, scoped, tenants, rivetApi, orders, withRust, creation, web, limits,
+	...asOnRivet, rustSdk, regions, ...patches, erasing, images, bank, dev, find, scoped, tenants, rivetApi, orders, withRust, callers, creation, web, limits,
 ];
 const score = new Score();
 if (opt.list) {

@@ -4,12 +4,14 @@
 //! the pending call and is not executed.
 //! The folder also has the tables of recorded answers (`dedup`) and of rejected queue messages (`rejections`), where answers go (`reply`),
 //! the epochs that they name (`epochs`), idempotency keys (`keyed`), what a rerun must not repeat (`named`, `unfinished`, `reruns`), and reads that need no turn (`stale`).
+//! `not_hosted` has what TypeScript actors refuse.
 //! Not here: finding the actor of a call (`crate::shard::admission`).
 
 pub(crate) mod dedup;
 pub(crate) mod epochs;
 pub(crate) mod keyed;
 pub(crate) mod named;
+pub(crate) mod not_hosted;
 pub(crate) mod rejections;
 pub(crate) mod reply;
 pub(crate) mod reruns;
@@ -19,12 +21,11 @@ mod unfinished;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use clinch_types::keyed::Progress;
 use clinch_types::{
     ActorError, ActorId, CallError, CallNames, CallReply, Reaction, RequestId, SessionId, WallMs, codec,
-    group, planted, wire,
+    group, limits, planted, wire,
 };
 use tokio::time::Instant;
 
@@ -38,8 +39,6 @@ use crate::{PendingCall, Release, ReplyTo};
 
 /// Expired records that may wait for the next batch. Above this number, a tick writes their deletion.
 const GARBAGE_MAX: usize = 4096;
-/// See [`Calls::is_abandoned`].
-const ABANDONED_AFTER: Duration = Duration::from_secs(1);
 
 /// The calls of a shard in one epoch.
 #[derive(Default)]
@@ -233,11 +232,11 @@ impl Calls {
         others
     }
 
-    /// Whether a client in this process has stopped waiting for a call that has been queued for long. The network does not tell that.
+    /// Whether a client has stopped waiting for a call that has been queued for long.
     /// A call that was sent just before its client left still runs.
     pub(crate) fn is_abandoned(&self, call: &PendingCall, now: Instant) -> bool {
-        now.saturating_duration_since(call.arrived) >= ABANDONED_AFTER
-            && matches!(&call.reply, ReplyTo::Local(caller) if caller.is_closed())
+        now.saturating_duration_since(call.arrived) >= limits::ABANDONED_AFTER
+            && call.reply.is_caller_gone()
             && call.send.is_none()
             && !call.is_of_actor
             && self.pending.get(&call.request).is_none_or(Vec::is_empty)

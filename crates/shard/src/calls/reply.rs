@@ -18,6 +18,11 @@ use crate::sends::incoming::BatchReply;
 pub trait RemoteCaller: Send {
     /// Sends the answer.
     fn answer(self: Box<Self>, response: CallResponse);
+
+    /// Whether it is known not to wait any more.
+    fn is_gone(&self) -> bool {
+        false
+    }
 }
 
 /// Where a call's answer goes.
@@ -83,6 +88,15 @@ impl ReplyTo {
                 let HttpSeat { answer, reply, .. } = *seat;
                 drop(reply.send(response.into_result().map(|result| (result, answer))));
             }
+        }
+    }
+
+    /// Whether the caller of a plain call has stopped waiting for it.
+    pub fn is_caller_gone(&self) -> bool {
+        match self {
+            Self::Remote(caller) => caller.is_gone(),
+            Self::Local(sender) => sender.is_closed(),
+            Self::Conn(..) | Self::Keyed(..) | Self::Exchange(_) | Self::Batched(_) => false,
         }
     }
 

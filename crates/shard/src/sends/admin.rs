@@ -140,8 +140,13 @@ impl SendsAdmin<'_> {
             (None, _) => return Ok(Some(view)),
             // The move has read the records of the actor, and would bring the send back.
             _ if self.commit.get(&keys::move_out(id.source))?.is_some() => return Ok(None),
-            (Some(SendsChange::Drop), SendStatus::Waiting) => self.commit.delete(pending),
-            (Some(SendsChange::Drop), SendStatus::Failed) => self.outbox.failed.delete(self.commit, id),
+            (Some(SendsChange::Drop), _) => {
+                match status {
+                    SendStatus::Waiting => self.commit.delete(pending),
+                    SendStatus::Failed => self.outbox.failed.delete(self.commit, id),
+                }
+                self.forget_work(id.source, &send)?;
+            }
             (Some(SendsChange::Retry), _)
                 if self.commit.get(&pending)?.is_some() || self.outbox.has_notice(id, send.retries) =>
             {

@@ -7,11 +7,11 @@
 use std::io;
 
 use clinch_types::sends::{FailedWork, SendId};
-use clinch_types::{ActorError, CallOp, Target, Trailing, code, group, hash_128, hosted};
+use clinch_types::{ActorError, ActorId, CallOp, Target, Trailing, WallMs, code, group, hash_128, hosted};
 
 use super::admin::{SendsAdmin, actor_record};
 use super::failed::bounded;
-use super::stored::{FailedRecord, Mark, StoredSend, id_in};
+use super::stored::{FailedRecord, Mark, StoredSend, id_in, with_own_key};
 use crate::regions::copies::Serving;
 use crate::store::keys;
 use crate::store::kinds::RecordKind;
@@ -26,24 +26,76 @@ const ACTION_MAX: usize = 512;
 const OF_SERIES: u64 = 1 << 62;
 /// Earlier records of a series that a new one replaces. There are several only if retries have failed.
 const REPLACED_MAX: usize = 8;
+/// Begins the key that the preload hands over in the place of large work.
+const LARGE: &str = "clinch.large.";
+/// Before such a key, it asks the preload to delete the work. It is also the action that people see.
+const FORGET: &str = "clinch.forget";
+
+fn hash(text: &str) -> u64 {
+    hash_128(&[text.as_bytes()]) as u64 >> 2
+}
 
 fn number_of(work: &FailedWork) -> u64 {
-    let hash = |text: &str| hash_128(&[text.as_bytes()]) as u64 >> 2;
     match &work.series {
         Some(series) => OF_SERIES | (hash(series) >> 32 << 32) | (hash(&work.id) >> 30),
         None => hash(&work.id),
     }
 }
 
-/// The action or the queue of such work, as people see it. `None` for any other send.
-pub(super) fn action_of(op: &CallOp) -> Option<String> {
+/// The action, the secret and the work in the retry of such work. `None` for any other send.
+fn arguments_of(op: &CallOp) -> Option<(String, String, String)> {
     let (name, args) = clinch_actor::action_of_send(op);
     let args = (name == hosted::RETRY).then_some(args)?;
-    let (action, _, _): (String, String, String) = ciborium::from_reader(&args[..]).ok()?;
-    Some(action)
+    ciborium::from_reader(&args[..]).ok()
+}
+
+/// The action or the queue of such work, as people see it. `None` for any other send.
+pub(super) fn action_of(op: &CallOp) -> Option<String> {
+    arguments_of(op).map(|(action, _, _)| action)
+}
+
+/// The send of an actor to the action of its preload.
+fn send_to_preload(id: SendId, namespace: &str, arguments: &[u8], at: WallMs) -> StoredSend {
+    let op = CallOp::Action {
+        name: hosted::CALL.to_owned(),
+        args: hosted::arguments(Some(hosted::RETRY), arguments),
+    };
+    let target = Target::Id(id.source);
+    let mut send = StoredSend {
+        record: SendRecord { at, target, op },
+        retries: 0,
+        cause: Trailing(None),
+        namespace: Trailing(None),
+        mark: Trailing(None),
+    };
+    send.set_mark(id, namespace, Mark::Schedule);
+    send
 }
 
 impl SendsAdmin<'_> {
+    /// Follows the drop of a send. If it stood for work that its actor has kept, another send tells the actor to delete that.
+    pub(super) fn forget_work(&mut self, source: ActorId, dropped: &StoredSend) -> io::Result<()> {
+        let Some((_, secret, key)) = arguments_of(&dropped.record.op) else {
+            return Ok(());
+        };
+        let is_kept = key.starts_with(LARGE) && dropped.mark.0 == Some(Mark::Schedule);
+        let Some(record) = actor_record(self.commit, source)?.filter(|_| is_kept) else {
+            return Ok(());
+        };
+        let text = format!("{FORGET} {key}");
+        let id = SendId {
+            source,
+            number: hash(&text),
+        };
+        let arguments = to_cbor(&(FORGET, &secret, &text));
+        let mut send = send_to_preload(id, &record.namespace, &arguments, self.context.clock.wall());
+        // Like a retry, it is alone in its queue, where its number need not be the highest.
+        send.retries = 1;
+        send.record.op = with_own_key(send.record.op, id, send.retries);
+        self.outbox.send_alone(self.commit, id, &send);
+        Ok(())
+    }
+
     /// Stores failed work. The answer must wait for the commit.
     pub(super) fn keep(&mut self, work: &FailedWork) -> io::Result<Result<(), ActorError>> {
         let refusal = |group: &str, code: &str, text: &str| Ok(Err(ActorError::new(group, code, text)));
@@ -60,19 +112,7 @@ impl SendsAdmin<'_> {
             source,
             number: number_of(work),
         };
-        let op = CallOp::Action {
-            name: hosted::CALL.to_owned(),
-            args: hosted::arguments(Some(hosted::RETRY), &arguments),
-        };
-        let target = Target::Id(source);
-        let mut send = StoredSend {
-            record: SendRecord { at, target, op },
-            retries: 0,
-            cause: Trailing(None),
-            namespace: Trailing(None),
-            mark: Trailing(None),
-        };
-        send.set_mark(id, &work.namespace, Mark::Schedule);
+        let send = send_to_preload(id, &work.namespace, &arguments, at);
         let record = actor_record(self.commit, source)?;
         if record.is_none_or(|it| it.namespace != work.namespace || !hosted::is_hosted(&it.name)) {
             let text = "the namespace has no such TypeScript actor";

@@ -16,9 +16,9 @@ use tokio::time::Instant;
 use super::counting::mark;
 use super::repair::Repair;
 use super::{Prefetched, Shard};
-use crate::calls::Admission;
 use crate::calls::keyed::Arrived;
 use crate::calls::reruns::NamedArrival;
+use crate::calls::{Admission, not_hosted};
 use crate::diagnostics::running::WORKFLOW_RUNS;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::{PendingCall, ReplyTo, Work};
@@ -479,6 +479,12 @@ impl Shard {
             return self.repair_or_refuse(id, Repair::of_op(op), call, error);
         };
         call.mark = mark(&mut self.counts, id, &activation.meta.name, &op);
+        // A paused actor is in memory only for a repair, and takes further ones.
+        if let Some(error) = not_hosted::refusal(&activation.meta.name, &op, &call)
+            && !(matches!(op, CallOp::Destroy) && self.pauses.has(id))
+        {
+            return self.answer(call, Err(error.into()));
+        }
         let mut limit = activation.actor_type.options().queue_max;
         if call.mark.is_none() && is_inspection(&op) {
             self.diagnostics.running.inspects(id);

@@ -66,7 +66,7 @@ impl CallLane {
     }
 
     /// Sends a request and waits for its answer. Cancel-safe: if the future is dropped, the answer is discarded, and
-    /// the request is taken back if it was not sent yet.
+    /// the request is taken back if it was not sent yet. Otherwise the peer is told, for [`Class::Action`].
     /// The body is taken out of `request`.
     pub(crate) async fn call(
         &self,
@@ -161,8 +161,9 @@ impl CallLane {
             .write_all(&[STREAM_VERSION, self.class.index() as u8])
             .await?;
         let taken = |frames: &mut Vec<Frame>| {
+            let requests = frames.iter().filter(|frame| frame.kind == FrameType::Request);
             self.room
-                .add_permits(frames.iter().map(|frame| self.cost(frame.wire_len())).sum());
+                .add_permits(requests.map(|frame| self.cost(frame.wire_len())).sum());
         };
         write_all(&self.outbox, &mut stream, || self.pending.len() > 1, taken).await
     }
@@ -225,7 +226,9 @@ impl CallLane {
                             let refusal = frame::decode_refusal(frame.body);
                             answers.push((frame.correlation, Answer::Refused(refusal)));
                         }
-                        FrameType::Request => return Err("a request came where only answers may".to_owned()),
+                        FrameType::Request | FrameType::Gone => {
+                            return Err("a request came where only answers may".to_owned());
+                        }
                         // A later release may send frame types that this one does not know.
                         FrameType::Unknown(kind) => tracing::debug!(kind, "frame of unknown type ignored"),
                     }
@@ -388,8 +391,16 @@ impl Ticket<'_> {
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
-        if self.armed {
-            self.take_back();
+        if self.armed && !self.take_back() && self.lane.class == Class::Action {
+            // It needs no room: only a request that the writer has taken causes one. A lost connection tells the peer the same.
+            let _ = self.lane.outbox.push(Frame {
+                kind: FrameType::Gone,
+                service: 0,
+                correlation: self.correlation,
+                deadline_ms: 0,
+                trace: None,
+                body: Bytes::new(),
+            });
         }
     }
 }

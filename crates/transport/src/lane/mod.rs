@@ -7,6 +7,7 @@
 //! more urgent class first.
 
 mod call;
+mod gone;
 pub(crate) mod large;
 mod outbox;
 mod pending;

@@ -75,6 +75,10 @@ impl Outbox {
         self.state.lock().bytes
     }
 
+    pub(super) fn is_closed(&self) -> bool {
+        self.state.lock().closed
+    }
+
     /// Waits until there may be frames to take. Returns `false` when closed.
     pub(super) fn poll_any(&self, cx: &mut Context<'_>) -> Poll<bool> {
         let mut state = self.state.lock();

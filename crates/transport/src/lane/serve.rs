@@ -10,9 +10,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_types::limits::FRAME_MAX;
 use metrics::Counter;
+use parking_lot::Mutex;
 use std::future::poll_fn;
 use tokio::time::Instant;
 
+use super::gone::Gone;
 use super::outbox::Outbox;
 use super::{Class, write_all};
 use crate::frame::{self, Decoder, Frame, FrameType};
@@ -32,6 +34,7 @@ pub(crate) struct ServeLane {
     /// Requests that the handler has not answered yet.
     open: AtomicUsize,
     open_max: usize,
+    gone: Mutex<Gone>,
     received: Counter,
 }
 
@@ -52,8 +55,14 @@ impl ServeLane {
             outbox: Outbox::default(),
             open: AtomicUsize::new(0),
             open_max,
+            gone: Mutex::default(),
             received,
         }
+    }
+
+    /// Whether nobody waits for the answer of this request any more.
+    pub(crate) fn is_caller_gone(&self, correlation: u64) -> bool {
+        self.outbox.is_closed() || self.gone.lock().has(correlation)
     }
 
     /// Queues the answer of one request from the handler.
@@ -142,6 +151,10 @@ impl ServeLane {
     fn take(self: &Arc<Self>, frame: Frame, now: Instant, handler: &dyn Handler) -> Result<(), ReadEnd> {
         match frame.kind {
             FrameType::Request => {}
+            FrameType::Gone => {
+                self.gone.lock().add(frame.correlation, self.open_max);
+                return Ok(());
+            }
             FrameType::Reply | FrameType::Refusal => {
                 return Err(ReadEnd::Malformed(
                     "an answer came where only requests may".to_owned(),

@@ -50,6 +50,9 @@ pub(crate) struct Args {
     /// Show the actors, but destroy none
     #[arg(long)]
     dry_run: bool,
+    /// Do not start a TypeScript actor for its `onDestroy`
+    #[arg(long)]
+    skip_hook: bool,
     /// Do not ask
     #[arg(long)]
     yes: bool,
@@ -100,7 +103,7 @@ pub(super) async fn run(args: &Args) -> Outcome {
     if args.dry_run {
         return args.show(&[address.existing(&args.common.remote.client()?).await?], 0);
     }
-    let (id, _) = request(&args.common, &address, Method::DELETE, "?").await?;
+    let (id, _) = request(&args.common, &address, Method::DELETE, args.query()).await?;
     print(&match args.common.json {
         true => json!({ "destroyed": id }).to_string(),
         false => format!("{id} destroyed"),
@@ -149,9 +152,9 @@ async fn existing(client: &HttpClient, lines: &[(Name, Option<ActorId>)]) -> Out
     Ok((actors, missing))
 }
 
-async fn destroy(client: &HttpClient, actor: &Actor) -> Result<(), ActorError> {
+async fn destroy(client: &HttpClient, actor: &Actor, query: &str) -> Result<(), ActorError> {
     let path = format!(
-        "/actors/{}?namespace={}",
+        "/actors/{}{query}namespace={}",
         actor.id,
         percent_encode(&actor.name.namespace)
     );
@@ -162,6 +165,11 @@ async fn destroy(client: &HttpClient, actor: &Actor) -> Result<(), ActorError> {
 }
 
 impl Args {
+    /// The query of a request, before its namespace.
+    fn query(&self) -> &'static str {
+        if self.skip_hook { "?skip-hook=true&" } else { "?" }
+    }
+
     async fn destroy_list(&self, list: &Path) -> Outcome {
         let lines = Vec::from_iter(read_list(list, &self.within)?);
         if let Some(given) = &self.within.namespace
@@ -191,7 +199,7 @@ impl Args {
         let requests = Vec::from_iter(
             actors
                 .iter()
-                .map(async |actor| (actor, destroy(&client, actor).await)),
+                .map(async |actor| (actor, destroy(&client, actor, self.query()).await)),
         );
         let mut outcomes = stream::iter(requests).buffer_unordered(REQUESTS_MAX);
         while failures.len() < FAILURES_MAX

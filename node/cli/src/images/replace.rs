@@ -280,8 +280,18 @@ impl<'a> Import<'a> {
         let new = imported.iter().filter(|(name, _)| !present.contains_key(name));
         // A paused actor does not run `on_destroy` a second time.
         let destroy = new.flat_map(|(name, id)| {
-            ["pause", "destroy"]
-                .map(|verb| command(&["actors", verb, &id.to_string(), "--namespace", &name.namespace]))
+            let id = id.to_string();
+            ["pause", "destroy"].map(|verb| {
+                let mut words = vec![
+                    "actors",
+                    verb,
+                    id.as_str(),
+                    "--namespace",
+                    name.namespace.as_str(),
+                ];
+                words.extend((verb == "destroy" && name.is_hosted()).then_some("--skip-hook"));
+                command(&words)
+            })
         });
         let commands = Vec::from_iter(
             present

@@ -46,6 +46,10 @@ impl RemoteCaller for RemoteCall {
     fn answer(self: Box<Self>, response: CallResponse) {
         respond_to(self.0, &wire::pack_response(response));
     }
+
+    fn is_gone(&self) -> bool {
+        self.0.is_caller_gone()
+    }
 }
 
 /// The messages of the other parts of the node to the task of a shard.

@@ -14,14 +14,17 @@ use clinch_shard::ReplyTo;
 use clinch_storage::{RegionsMark, Storage};
 use clinch_transport::{Inbound, PeerId, Refusal, RefusalCode};
 use clinch_types::{
-    CallError, CallRequest, Clock, Consistency, Grant, LAYOUT_NEWEST, NodeId, Outcome, RegionHint, RegionId,
-    ShardId, Target,
+    CallError, CallOp, CallRequest, Clock, Consistency, Grant, LAYOUT_NEWEST, NodeId, Outcome, RegionHint,
+    RegionId, ShardId, Target, limits,
 };
 use tokio::time::Instant;
 
 use super::Dispatcher;
 use crate::config::NodeConfig;
 use crate::control::{Control, ControlError};
+
+/// Time between two looks whether the caller of a forwarded call still waits.
+const CALLER_LOOK: Duration = Duration::from_millis(100);
 
 /// How a call has come to this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -122,8 +125,23 @@ pub(crate) async fn confirm_support(storage: Storage, inbound: Inbound) {
 }
 
 /// Passes a call on to the region of its actor, for a caller that does not know regions. The request keeps its id.
+/// If the client of an action leaves, the call is dropped here, and so its owner learns that.
 pub(crate) async fn forward(router: Router, request: Box<CallRequest>, deadline: Instant, reply: ReplyTo) {
-    reply.respond(router.send(*request, deadline, true).await);
+    let may_be_dropped = matches!(request.op, CallOp::Action { .. } | CallOp::Keyed(_))
+        && request.id_of_send().is_none()
+        && !request.is_awaited_by_actor();
+    let mut sent = Box::pin(router.send(*request, deadline, true));
+    let mut pause = limits::ABANDONED_AFTER;
+    loop {
+        match tokio::time::timeout(pause, &mut sent).await {
+            Ok(response) => return reply.respond(response),
+            Err(_) if may_be_dropped && reply.is_caller_gone() => {
+                let reason = "its caller has gone".to_owned();
+                return reply.send(Err(CallError::Perhaps { reason }));
+            }
+            Err(_) => pause = CALLER_LOOK,
+        }
+    }
 }
 
 /// Makes sure that the cluster knows the namespace of a call that may create an actor in the first region, and then runs the

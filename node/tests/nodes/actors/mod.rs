@@ -1,5 +1,6 @@
 //! What actors promise on running nodes: turns, queues, schedules, messages and connections.
 
+mod abandoned;
 mod background;
 mod churn;
 mod connections;

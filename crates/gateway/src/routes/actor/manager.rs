@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use clinch_runner::{HostedActor, Runners};
+use clinch_runner::{HostedActor, OnDestroy, Runners};
 use clinch_types::hosted::{POOLS, is_hosted, shown_name};
 use clinch_types::{
     ActorId, ActorInfo, ActorStatus, ActorView, CallError, CallOp, CallReply, Key, Target, code, group,
@@ -401,27 +401,59 @@ pub(crate) async fn show(gateway: &Gateway, request: &RouteRequest) -> Result<Re
 }
 
 pub(crate) async fn destroy(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
-    change(gateway, request, CallOp::Destroy, |runners, actor| {
-        Box::pin(runners.destroy(actor))
-    })
+    if !percent::pairs(request.query()).any(|pair| pair == ("skip-hook", "true")) {
+        return change(
+            gateway,
+            request,
+            (CallOp::Destroy, IfPaused::Refuse),
+            |runners, actor| Box::pin(runners.destroy(actor, OnDestroy::Run)),
+        )
+        .await;
+    }
+    if request.scoped().is_some() {
+        let message = "a scoped token cannot skip the hook of an actor: use a secret token";
+        return Err(HttpError::new(group::AUTH, code::FORBIDDEN, message));
+    }
+    change(
+        gateway,
+        request,
+        (CallOp::Destroy, IfPaused::AskOwner),
+        |runners, actor| Box::pin(runners.destroy(actor, OnDestroy::Skip)),
+    )
     .await
 }
 
 pub(crate) async fn sleep(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
-    change(gateway, request, CallOp::Sleep, |runners, actor| {
-        Box::pin(runners.sleep(actor))
-    })
+    change(
+        gateway,
+        request,
+        (CallOp::Sleep, IfPaused::AskOwner),
+        |runners, actor| Box::pin(runners.sleep(actor)),
+    )
     .await
 }
 
 pub(crate) async fn reschedule(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
-    change(gateway, request, CallOp::Restart, |runners, actor| {
-        Box::pin(async {
-            runners.sleep(actor).await?;
-            runners.reschedule(actor).await
-        })
-    })
+    change(
+        gateway,
+        request,
+        (CallOp::Restart, IfPaused::AskOwner),
+        |runners, actor| {
+            Box::pin(async {
+                runners.sleep(actor).await?;
+                runners.reschedule(actor).await
+            })
+        },
+    )
     .await
+}
+
+/// What a change does with a TypeScript actor that is paused.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfPaused {
+    /// It is on no runner, so its owner can do it alone.
+    AskOwner,
+    Refuse,
 }
 
 type HostedChange = for<'a> fn(&'a Arc<Runners>, &'a HostedActor) -> BoxFuture<'a, Result<(), CallError>>;
@@ -430,7 +462,7 @@ type HostedChange = for<'a> fn(&'a Arc<Runners>, &'a HostedActor) -> BoxFuture<'
 async fn change(
     gateway: &Gateway,
     request: &RouteRequest,
-    op: CallOp,
+    (op, if_paused): (CallOp, IfPaused),
     if_hosted: HostedChange,
 ) -> Result<Response, HttpError> {
     let ActorInfo { id, name, .. } = named(gateway, request).await?.info;
@@ -438,8 +470,7 @@ async fn change(
         && let Some(actor) = runners.hosted_by_id(id).await?
     {
         match call::with_permit(gateway, gateway.config.call_timeout(), if_hosted(runners, &actor)).await {
-            // It is on no runner, so its owner can do it alone.
-            Err(error) if error.error().is(group::ACTOR, code::PAUSED) => {
+            Err(error) if if_paused == IfPaused::AskOwner && error.error().is(group::ACTOR, code::PAUSED) => {
                 ask_owner(gateway, id, op).await?;
             }
             done => done?,

@@ -1,0 +1,25 @@
+//! The operations on Rust actors that must not reach the storage actor of a TypeScript actor. It would do them without that actor's code.
+
+use clinch_types::{ActorError, CallOp, code, group, hosted};
+
+use crate::PendingCall;
+
+/// The error for such an operation on an actor with this stored name.
+pub(crate) fn refusal(name: &str, op: &CallOp, call: &PendingCall) -> Option<ActorError> {
+    let message = match op {
+        _ if !hosted::is_hosted(name) => return None,
+        CallOp::Push { .. } => hosted::NO_PUSH,
+        CallOp::Destroy => {
+            "this would skip the `onDestroy` of a TypeScript actor: call an action that uses `c.destroy()`, or use `clinch actors destroy`"
+        }
+        _ => return None,
+    };
+    let is_of_gateway = call
+        .caller
+        .as_ref()
+        .is_some_and(|caller| !caller.client.headers.is_empty());
+    Some(match is_of_gateway {
+        true => ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, hosted::NOT_LEARNED),
+        false => ActorError::new(group::ACTOR, code::INVALID_REQUEST, message),
+    })
+}
