@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use clinch_membership::AccessKind;
+use clinch_membership::{AccessKind, DEFAULT_NAMESPACE};
 
 use crate::http::address::shown;
 
@@ -62,6 +62,16 @@ impl NewToken {
             let all = AccessKind::ALL.map(AccessKind::name).join(", ");
             format!("{} is no kind of token: choose one of {all}", shown(name))
         })
+    }
+
+    /// The namespace of a new token whose creator names none, and does not ask for all.
+    pub fn default_namespace(kind: AccessKind) -> Option<String> {
+        match kind {
+            AccessKind::Publishable | AccessKind::Secret | AccessKind::Runner => {
+                Some(DEFAULT_NAMESPACE.to_owned())
+            }
+            AccessKind::Admin | AccessKind::Metrics => None,
+        }
     }
 
     /// Reads a lifetime such as `90d`.

@@ -106,7 +106,8 @@ pub(crate) fn admit(
     }
 }
 
-/// Whether the caller may call internal actions. `token` is that of the address. [`admit`] and the backend check its namespace.
+/// Whether the caller may call internal actions, and push to queues without a guard. `token` is that of the address. [`admit`] and the
+/// backend check its namespace.
 pub(crate) fn is_trusted(gateway: &Gateway, headers: &HeaderMap, token: Option<&str>) -> bool {
     let token = token.or_else(|| actor_token(headers));
     !token.is_some_and(scoped::is_scoped) && gateway.backend.authorize(token, Scope::Secret, None).is_ok()

@@ -289,7 +289,8 @@ fn to_actor(gateway: &Gateway, mut request: Request, mut address: Address) -> Re
     }
     if caller::token_in(request.headers(), &address).is_some() {
         return Ok(Box::pin(async move {
-            caller::admit(gateway, request.headers_mut(), &mut address).await?;
+            let method = request.method().clone();
+            caller::admit(gateway, &method, request.headers_mut(), &mut address).await?;
             within_limits(gateway, request, address)?.await
         }));
     }

@@ -83,7 +83,7 @@ use syn::parse_macro_input;
 /// | `conn_state(&self, c, params) -> State` | optional | Next, to build the connection's state. |
 /// | `on_connect(&mut self, c, conn)` | optional | When the connection has been accepted. |
 /// | `can_subscribe(&self, c, event: &str) -> bool` | no | Before a client subscribes. Without it, every event is allowed. |
-/// | `can_publish(&self, c, queue: &str) -> bool` | no | Before a client pushes a message. Without it, every queue is allowed. |
+/// | `can_publish(&self, c, queue: &str) -> bool` | no | Before a client pushes a message. Without it, publishable and scoped tokens are refused. |
 /// | `on_request(&mut self, c, request) -> Response` | optional | For each raw HTTP request. |
 /// | `on_websocket(&mut self, c, conn)` | optional | When a raw WebSocket opens. |
 /// | `on_message(&mut self, c, conn, frame: Frame)` | optional | For each raw WebSocket message. |

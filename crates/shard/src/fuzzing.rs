@@ -197,6 +197,7 @@ fn sound_rows() -> Vec<(Vec<u8>, Vec<u8>)> {
         opened: 4,
         subscriptions: vec![("said".into(), 5)],
         closing: Some((1000, "bye".into())),
+        subject: clinch_types::Trailing(None),
     };
     let event = ConnItem::Event {
         name: "said".into(),

@@ -14,6 +14,8 @@ pub const OFF_BEFORE_NEWEST: &[&str] = &[
     "keys of steps from all their inputs",
     "answers of steps beyond 24 hours",
     "refusal of used ids of runs",
+    "scoped tokens that name actions or are read-only",
+    "stored subjects of connections",
     "undoing of the losers of races",
     "listing of failed schedules",
     "expiry of failed sends",

@@ -32,6 +32,7 @@ pub mod sends;
 mod step_aside;
 mod switch;
 pub mod text;
+pub mod token_headers;
 mod trace;
 mod trailing;
 mod turns;

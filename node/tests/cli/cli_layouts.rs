@@ -72,6 +72,9 @@ fn older_data_wait_for_a_dead_node_until_it_is_removed_and_then_rise_by_themselv
         );
     }
     assert!(failure_of(&args("set layout 11"), 1).contains("choose 10"));
+    assert!(
+        failure_of(&args("tokens issue --actor counter c0 --read-only"), 1).contains("clinch set layout 10")
+    );
 
     // The time counts from the first start, not from the last one.
     let due = cluster(&nodes)["nextLayout"]["at"].as_u64().unwrap();

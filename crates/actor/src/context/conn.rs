@@ -33,12 +33,15 @@ pub struct ConnSeat {
     pub params: Option<Bytes>,
     /// The connection state, as CBOR.
     pub state: Bytes,
+    /// The subject of the scoped token that has opened it.
+    pub subject: Option<String>,
 }
 
 /// The client behind a turn. The node sets it before the turn runs.
 #[derive(Debug)]
 pub struct Visit {
     client: ClientContext,
+    subject: Option<String>,
     seat: Mutex<Option<Arc<ConnSeat>>>,
     /// The body of the response to a raw request, if it is streamed.
     answer: Mutex<Option<Body>>,
@@ -48,6 +51,7 @@ impl Visit {
     /// A call of `client`, over the connection `seat` if there is one.
     pub fn new(client: ClientContext, seat: Option<Arc<ConnSeat>>) -> Self {
         Self {
+            subject: client.subject().or_else(|| seat.as_ref()?.subject.clone()),
             client,
             seat: Mutex::new(seat),
             answer: Mutex::new(None),
@@ -72,6 +76,10 @@ impl Visit {
     /// The connection, once it is open.
     pub fn seat(&self) -> Option<Arc<ConnSeat>> {
         self.seat.lock().clone()
+    }
+
+    pub(crate) fn subject(&self) -> Option<&str> {
+        self.subject.as_deref()
     }
 
     pub(crate) fn header(&self, name: &str) -> Option<&str> {

@@ -250,8 +250,16 @@ impl<A> Ctx<A> {
         self.turn.span()
     }
 
+    /// Who calls: the subject of the caller's scoped token, in an action or a hook of a connection or request. No caller can forge it.
+    ///
+    /// `None` for all other tokens, publishable ones too, and for the calls of actors and programs. Sends, schedules and queue
+    /// messages do not carry it, and `create` runs without it.
+    pub fn subject(&self) -> Option<&str> {
+        self.turn.visit().and_then(crate::Visit::subject)
+    }
+
     /// A header of the request that started this turn. The name is case-insensitive. Calls over a connection have no
-    /// headers; the request that opened the connection has them.
+    /// headers of the client; the request that opened the connection has them.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.turn.visit().and_then(|visit| visit.header(name))
     }

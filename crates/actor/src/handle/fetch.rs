@@ -2,7 +2,9 @@
 //!
 //! Not here: answering requests (`raw_http`), transferring bodies between nodes (the client's router).
 
-use clinch_types::{CallOp, ClientContext, HttpBody, HttpReply, HttpRequest, code, codec, group, limits};
+use clinch_types::{
+    CallOp, ClientContext, HttpBody, HttpReply, HttpRequest, code, codec, group, limits, token_headers,
+};
 
 use crate::{Body, Error, RawHandle};
 
@@ -45,6 +47,8 @@ impl RawHandle {
         let headers = parts.headers.iter();
         let headers = headers
             .filter(|(name, _)| !OF_THE_WAY.contains(&name.as_str()))
+            // A program may pass on the request of a browser, which could claim to be anybody.
+            .filter(|(name, _)| name.as_str() != token_headers::SUBJECT)
             // Bytes above ASCII are read as Latin-1, as gateways do.
             .map(|(name, value)| {
                 let value = value.as_bytes().iter().map(|byte| char::from(*byte));

@@ -157,7 +157,7 @@ fn read_bare(frame: &[u8]) -> Result<(u16, Incoming), FrameError> {
 }
 
 /// The value of a member of a map.
-pub(super) fn member<'a>(map: &'a [u8], name: &'static str) -> Result<&'a [u8], FrameError> {
+pub(crate) fn member<'a>(map: &'a [u8], name: &'static str) -> Result<&'a [u8], FrameError> {
     let range = cbor::field(map, name)?.ok_or(FrameError::Missing { what: name })?;
     Ok(&map[range])
 }

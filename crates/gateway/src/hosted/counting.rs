@@ -29,7 +29,7 @@ const TIMED_OUT: u16 = 408;
 /// Bytes that are remembered of the name of an action.
 const NAME_MAX: usize = 64;
 
-fn encoding_named(name: Option<&str>) -> Encoding {
+pub(crate) fn encoding_named(name: Option<&str>) -> Encoding {
     match name {
         Some("cbor") => Encoding::Cbor,
         Some("bare") => Encoding::Bare,

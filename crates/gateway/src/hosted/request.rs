@@ -8,7 +8,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use clinch_runner::{Headers, Upload};
 use clinch_types::keyed::Idempotency;
-use clinch_types::{ActorError, HttpBody, HttpReply, code, group, limits};
+use clinch_types::{ActorError, HttpBody, HttpReply, code, group, limits, token_headers};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::request::Parts;
 
@@ -24,6 +24,7 @@ use crate::http::flow::Flow;
 use crate::idempotency::{self, RequestKey};
 use crate::limits::per_actor;
 use crate::routes::actor::raw;
+use crate::scoped::narrowed::no_hosted_reads;
 use crate::state::Gateway;
 
 /// How long a raw request of unknown length may take to end, and still go as a whole. RivetKit's clients send no lengths.
@@ -45,6 +46,9 @@ pub(crate) async fn answer(
             let message = format!("There is no {} in an actor.", shown(&address.path));
             return Err(HttpError::new(group::ACTOR, code::NOT_FOUND, message));
         }
+    }
+    if request.headers().contains_key(token_headers::READ_ONLY) {
+        return Err(no_hosted_reads().into());
     }
     pass(gateway, request, address, &hosted, None).await
 }

@@ -2,12 +2,13 @@
 //!
 //! Invariant: a token for one actor calls it by id. Its key may belong to another actor by the time that the call arrives.
 
-use clinch_types::{Target, code, group};
+use clinch_types::{Target, code, group, token_headers};
+use http::Method;
 use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::Operation::{Create, Read};
 use super::Resource::{Actor, ActorGateway};
+use super::narrowed::{Allowed, Narrowed};
 use super::{Grant, PREFIX, ScopedToken, insufficient, is_scoped};
 use crate::call::actor_token;
 use crate::http::address::{Address, Who};
@@ -17,9 +18,7 @@ use crate::routes::actor::status::status_of;
 use crate::state::Gateway;
 
 /// The subject of the caller's token. The router removes this header from every request, so only [`admit`] sets it.
-pub(crate) static SUBJECT: HeaderName = HeaderName::from_static("x-clinch-subject");
-/// Escaped in a subject, with all that is not ASCII: the headers of JavaScript cannot hold other text.
-const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+pub(crate) static SUBJECT: HeaderName = HeaderName::from_static(token_headers::SUBJECT);
 
 /// The token of a request to an actor, if it is a scoped one.
 pub(crate) fn token_in<'a>(headers: &'a HeaderMap, address: &'a Address) -> Option<&'a str> {
@@ -44,33 +43,26 @@ pub(crate) fn check(token: &ScopedToken, who: &Who) -> Result<(), HttpError> {
     }
 }
 
-/// Prepares a request for its handler: its address passes [`check`] and has the token, and its headers have the subject. A request
-/// without a scoped token stays as it is.
+/// Prepares a request for its handler: its address passes [`check`] and has the token, and its headers say what the actor must
+/// know of the token. A request without a scoped token stays as it is. Returns the limits for the actions of a connection.
 pub(crate) async fn admit(
     gateway: &Gateway,
+    method: &Method,
     headers: &mut HeaderMap,
     address: &mut Address,
-) -> Result<(), HttpError> {
+) -> Result<Option<Narrowed>, HttpError> {
     let text = token_in(headers, address).map(str::to_owned);
     let Some(token) = ScopedToken::of(gateway, text.as_deref())? else {
-        return Ok(());
+        return Ok(None);
     };
-    if let Err(refusal) = check(&token, &address.who) {
-        let Who::Key {
-            namespace, name, key, ..
-        } = &address.who
-        else {
-            return Err(refusal);
-        };
-        token.check_namespace(namespace)?;
-        let found = resolve::find(gateway, namespace, name, key).await?;
-        match found
-            .map(|actor| Who::Id(actor.id))
-            .filter(|who| check(&token, who).is_ok())
-        {
-            Some(who) => address.who = who,
-            None => return Err(refusal_of_key(gateway, &token).await),
-        }
+    if let Some(who) = granted_id(gateway, &token, &address.who).await? {
+        address.who = who;
+    }
+    let narrowed = Narrowed::of(&token, &address.who);
+    if let Some(narrowed) = &narrowed
+        && narrowed.request(method, &address.path)? == Allowed::IfItReads
+    {
+        headers.insert(token_headers::READ_ONLY, HeaderValue::from_static("1"));
     }
     address.token = text;
     if headers
@@ -80,13 +72,37 @@ pub(crate) async fn admit(
         headers.remove(AUTHORIZATION);
     }
     if let Some(subject) = &token.subject {
-        let escaped = utf8_percent_encode(subject, ESCAPED).to_string();
+        let escaped = token_headers::escaped(subject);
         headers.insert(
             &SUBJECT,
             HeaderValue::try_from(escaped).expect("it is printable ASCII"),
         );
     }
-    Ok(())
+    Ok(narrowed)
+}
+
+/// Checks that a token may call this actor. Returns the id behind a key, if only that shows what the token allows.
+async fn granted_id(gateway: &Gateway, token: &ScopedToken, who: &Who) -> Result<Option<Who>, HttpError> {
+    let Who::Key {
+        namespace, name, key, ..
+    } = who
+    else {
+        return check(token, who).map(|()| None);
+    };
+    let is_granted = check(token, who).is_ok();
+    let has_ids = token.grants.iter().any(|grant| grant.actor().is_some());
+    if is_granted && (!has_ids || Narrowed::of(token, who).is_none()) {
+        return Ok(None);
+    }
+    token.check_namespace(namespace)?;
+    let found = resolve::find(gateway, namespace, name, key).await?;
+    let id = found
+        .map(|actor| Who::Id(actor.id))
+        .filter(|id| check(token, id).is_ok());
+    if id.is_none() && !is_granted {
+        return Err(refusal_of_key(gateway, token).await);
+    }
+    Ok(id)
 }
 
 /// The refusal of a key. It is the same whether or not its actor exists, and has no id.

@@ -1,7 +1,9 @@
 //! What a scoped token allows, in the JSON of Rivet's API.
+//!
+//! Invariant: a node refuses a grant with a field that it does not know. So an earlier release never takes a narrowed grant for a wide one.
 
 use clinch_types::{ActorId, planted};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 /// Some operations on one resource of one actor, or of all actors of a namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -10,6 +12,19 @@ pub struct Grant {
     resource: Resource,
     target: GrantTarget,
     pub(super) operations: Vec<Operation>,
+    /// With any of the following fields, the grant allows only what they say.
+    #[serde(default, deserialize_with = "names", skip_serializing_if = "Option::is_none")]
+    pub(super) actions: Option<Vec<String>>,
+    #[serde(default, deserialize_with = "names", skip_serializing_if = "Option::is_none")]
+    pub(super) queues: Option<Vec<String>>,
+    /// The actions that take `&self`: all of them, or those among `actions`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) read_only: bool,
+}
+
+/// Refuses `null`, which would open everything for a backend that has found no names.
+fn names<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
+    Vec::deserialize(deserializer).map(Some)
 }
 
 /// The part of an actor that a [`Grant`] is about.
@@ -17,7 +32,8 @@ pub struct Grant {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Resource {
-    /// Its actions, queues, connections and raw requests. [`Operation::Read`] allows all of them, also those that write.
+    /// Its actions, queues, connections and raw requests. [`Operation::Read`] allows all of them, also those that write,
+    /// unless [`TokenRequest::actions`](super::TokenRequest::actions) or one of its siblings narrows it.
     ActorGateway,
     /// The routes below `/actors`.
     Actor,
@@ -64,7 +80,18 @@ impl Grant {
             resource,
             target: GrantTarget::Any,
             operations: operations.into(),
+            actions: None,
+            queues: None,
+            read_only: false,
         }
+    }
+
+    pub(super) fn is_narrowed(&self) -> bool {
+        self.actions.is_some() || self.queues.is_some() || self.read_only
+    }
+
+    pub(super) fn is_for_calls(&self) -> bool {
+        self.resource == Resource::ActorGateway
     }
 
     pub(super) fn has(&self, resource: Resource, operation: Operation) -> bool {

@@ -6,6 +6,7 @@
 
 pub(crate) mod caller;
 mod grant;
+pub(crate) mod narrowed;
 mod request;
 
 use clinch_types::{ActorError, ActorId, WallMs, code, group};
@@ -64,6 +65,11 @@ pub struct ScopedToken {
 }
 
 impl ScopedToken {
+    /// Whether a grant names actions or queues, or is read-only.
+    pub fn is_narrowed(&self) -> bool {
+        self.grants.iter().any(Grant::is_narrowed)
+    }
+
     /// Verifies the token of a request. `None` if it is no scoped token.
     pub(crate) fn of(gateway: &Gateway, token: Option<&str>) -> Result<Option<Self>, HttpError> {
         match token.filter(|token| is_scoped(token)) {

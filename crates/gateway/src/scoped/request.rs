@@ -51,12 +51,38 @@ impl TokenRequest {
         }
     }
 
-    /// The user who gets it. Actors read that from the header `x-clinch-subject`.
+    /// The user who gets it. Rust actors read that with `c.subject()`, TypeScript actors from the header `x-clinch-subject`.
     pub fn subject(self, subject: impl Into<String>) -> Self {
         Self {
             subject: Some(subject.into()),
             ..self
         }
+    }
+
+    /// Allows only these actions, by their names on the wire, and connections. Raw requests, raw WebSockets and queues are closed then.
+    pub fn actions(self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        let names: Vec<String> = names.into_iter().map(Into::into).collect();
+        self.narrow(|grant| grant.actions = Some(names.clone()))
+    }
+
+    /// Allows only messages to these queues, and what [`TokenRequest::actions`] adds. A Rust actor also needs `can_publish`.
+    pub fn queues(self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        let names: Vec<String> = names.into_iter().map(Into::into).collect();
+        self.narrow(|grant| grant.queues = Some(names.clone()))
+    }
+
+    /// Allows only the actions of a Rust actor that take `&self`, and connections.
+    pub fn read_only(self) -> Self {
+        self.narrow(|grant| grant.read_only = true)
+    }
+
+    /// Changes each grant that allows calls.
+    fn narrow(mut self, change: impl FnMut(&mut Grant)) -> Self {
+        self.grants
+            .iter_mut()
+            .filter(|grant| grant.is_for_calls())
+            .for_each(change);
+        self
     }
 
     /// How long it is valid, in whole seconds up to 24 hours. Default: one hour.
@@ -95,6 +121,20 @@ impl ScopedToken {
         }
         if grants.iter().any(|grant| grant.operations.is_empty()) {
             return invalid("a grant has no operations: give it some, as in [\"read\"]".to_owned());
+        }
+        if grants
+            .iter()
+            .any(|grant| grant.is_narrowed() && !grant.is_for_calls())
+        {
+            return invalid(
+                "only a grant on \"actor_gateway\" takes `actions`, `queues` and `read_only`".to_owned(),
+            );
+        }
+        if grants
+            .iter()
+            .any(|grant| grant.read_only && grant.queues.is_some())
+        {
+            return invalid("a message is a write: put `queues` and `read_only` into two grants".to_owned());
         }
         // Readers of headers trim them, so " ada" would become another user.
         let is_unfit =

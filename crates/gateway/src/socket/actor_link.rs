@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clinch_types::{
     ActorError, ActorId, CallError, CallOp, CallReply, ClientContext, ConnId, ConnKind, Target, codec, group,
-    planted,
+    planted, token_headers,
 };
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -26,6 +26,7 @@ use crate::backend::GatewayCall;
 use crate::call;
 use crate::http::address::Address;
 use crate::limits::per_actor::ActorPermit;
+use crate::scoped::narrowed::{Allowed, Narrowed};
 use crate::state::Gateway;
 
 /// How long the actor may take to accept a client, all retries included.
@@ -42,6 +43,8 @@ const LEAVE_MAX: Duration = Duration::from_secs(20);
 /// What a client asks for with its upgrade.
 pub(super) struct Opening {
     pub(super) address: Address,
+    /// Set if its token allows only some actions.
+    pub(super) narrowed: Option<Narrowed>,
     /// The connection parameters as CBOR.
     pub(super) params: Option<Vec<u8>>,
     pub(super) protocols: SubProtocols,
@@ -60,6 +63,9 @@ pub(super) struct ActorLink {
     relay: Option<Membership>,
     /// Whether its token may call internal actions.
     is_trusted: bool,
+    narrowed: Option<Narrowed>,
+    /// The header with the subject of its token. Each action has it: before the newest layout, the owner does not store it.
+    subject: Option<Box<str>>,
 }
 
 /// The next items of a connection; `Err` when it has ended or its owner cannot be found.
@@ -100,6 +106,8 @@ impl ActorLink {
             headers: call::visible(headers),
             ..ClientContext::default()
         };
+        let subject = headers.get(token_headers::SUBJECT);
+        let subject = subject.and_then(|value| value.to_str().ok()).map(Box::from);
         let mut connect = GatewayCall::new(target, CallOp::Connect { conn, kind, path }, OPEN_MAX);
         connect.token = token;
         connect.request.params = opening.params;
@@ -115,6 +123,8 @@ impl ActorLink {
             conn,
             received: 0,
             is_trusted,
+            narrowed: opening.narrowed,
+            subject,
             relay: Some(Membership::new(
                 gateway,
                 tracker,
@@ -141,12 +151,19 @@ impl ActorLink {
 
     /// Calls an action over the connection. Actions run in the order in which this is called.
     pub(super) fn run_action(&self, name: String, args: Vec<u8>) -> BoxFuture<'static, Called> {
-        let mut call = self.call(CallOp::Action { name, args }, self.gateway.config.call_timeout());
-        call.request.client = Some(Box::new(ClientContext {
+        let header = |subject: &str| (token_headers::SUBJECT.to_owned(), subject.to_owned());
+        let mut client = ClientContext {
             conn: Some(self.conn),
-            headers: Vec::new(),
+            headers: Vec::from_iter(self.subject.as_deref().map(header)),
             may_call_internal: self.is_trusted,
-        }));
+        };
+        match self.narrowed.as_ref().map(|narrowed| narrowed.action(&name)) {
+            None | Some(Ok(Allowed::Fully)) => {}
+            Some(Ok(Allowed::IfItReads)) => client.mark(token_headers::READ_ONLY),
+            Some(Err(error)) => return std::future::ready(Err(CallError::Failed(error))).boxed(),
+        }
+        let mut call = self.call(CallOp::Action { name, args }, self.gateway.config.call_timeout());
+        call.request.client = Some(Box::new(client));
         self.send(call)
     }
 

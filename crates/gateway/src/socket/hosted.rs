@@ -1,4 +1,4 @@
-//! The WebSocket of a client to a hosted actor. Its frames pass unchanged, in both directions.
+//! The WebSocket of a client to a hosted actor. Its frames pass unchanged, in both directions, unless its token is narrowed (`frame_guard`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 
 use super::actor_link::{Opening, is_transient};
 use super::client_socket::{ClientSocket, Event};
+use super::frame_guard::{FrameGuard, Stopped};
 use super::frame_rate::FrameRate;
 use super::handshake::{Ending, close, open, pause, refuse};
 use super::keepalive::KeepAlive;
@@ -93,6 +94,9 @@ pub(super) async fn accept<'a>(
         .for_each(|permit| permit.note_id(actor.actor()));
     let mut client = ClientSocket::new(socket, context);
     let (address, encoding) = (opening.address, opening.protocols.encoding);
+    let guard = opening
+        .narrowed
+        .map(|narrowed| FrameGuard::new(narrowed, encoding.as_deref()));
     Some(Box::pin(async move {
         let calls = SocketCalls::of(
             gateway,
@@ -101,7 +105,7 @@ pub(super) async fn accept<'a>(
             (&address, encoding.as_deref()),
         );
         drop((address, encoding));
-        let (ending, of_client) = run(&mut client, &mut actor, calls, lapse, context).await;
+        let (ending, of_client) = run(&mut client, &mut actor, calls, guard, lapse, context).await;
         let to_client = Box::pin(async {
             if let Some(ending) = ending {
                 client.close(ending, &context.stop).await;
@@ -183,6 +187,7 @@ async fn run(
     client: &mut ClientSocket,
     actor: &mut ActorSocket,
     mut calls: SocketCalls<'_>,
+    mut guard: Option<FrameGuard>,
     lapse: Lapse,
     context: &ConnectionContext,
 ) -> (Option<Ending>, Close) {
@@ -225,6 +230,14 @@ async fn run(
                     Event::Read(None) | Event::Gone => break None,
                 };
                 rate.count();
+                match guard.as_mut().map(|guard| guard.check(&mut data)) {
+                    None | Some(Ok(())) => {}
+                    Some(Err(Stopped::Refused(answer))) => {
+                        client.send(answer);
+                        continue;
+                    }
+                    Some(Err(Stopped::Unreadable(ending))) => break Some(ending),
+                }
                 calls.sent(&data);
                 if calls.is_json() {
                     crate::hosted::json::keep_numbers(&mut data);

@@ -9,6 +9,7 @@
 mod actor_link;
 mod client_socket;
 mod conn;
+mod frame_guard;
 mod frame_rate;
 mod frame_reader;
 mod frame_writer;
@@ -243,11 +244,13 @@ async fn opening_of(
     })?;
     address.skips_ready_wait |= protocols.skips_ready_wait;
     crate::resolve::address(gateway, &request.headers, &mut address).await?;
-    if address.kind() != "inspector" {
-        caller::admit(gateway, &mut request.headers, &mut address).await?;
-    }
+    let narrowed = match address.kind() {
+        "inspector" => None,
+        _ => caller::admit(gateway, &request.method, &mut request.headers, &mut address).await?,
+    };
     Ok(Opening {
         address,
+        narrowed,
         params: protocols.params()?,
         protocols,
         permit: None,

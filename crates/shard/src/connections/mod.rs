@@ -65,6 +65,7 @@ pub(crate) struct Connections<'a> {
     pub(crate) actors: &'a Actors,
     pub(crate) registry: &'a Registry,
     pub(crate) epochs: Epochs<'a>,
+    pub(crate) has_newest_layout: &'a (dyn Fn() -> bool + Send + Sync),
 }
 
 impl Connections<'_> {
@@ -92,12 +93,15 @@ impl Connections<'_> {
             return;
         };
         let (actor, record) = (subscriber.actor, subscriber.record());
-        self.put_conn_record(actor, conn, &record);
+        self.put_conn_record(actor, conn, record);
     }
 
-    fn put_conn_record(&mut self, actor: ActorId, conn: ConnId, record: &ConnRecord) {
+    fn put_conn_record(&mut self, actor: ActorId, conn: ConnId, mut record: ConnRecord) {
+        if record.subject.0.is_some() && !(self.has_newest_layout)() {
+            record.subject.0 = None;
+        }
         self.commit
-            .put_encoded(records::conn(actor, conn), codec::encode(record), "a connection");
+            .put_encoded(records::conn(actor, conn), codec::encode(&record), "a connection");
     }
 
     /// Finds the recipients of the events and messages of an executed turn. Writes them to the store now, and returns them for
@@ -330,7 +334,7 @@ impl Connections<'_> {
         let actor = subscriber.actor;
         let mut record = subscriber.record();
         record.closing = Some((AGAIN, EVENTS_LOST.to_owned()));
-        self.put_conn_record(actor, conn, &record);
+        self.put_conn_record(actor, conn, record);
     }
 
     /// The type of an actor that may be asleep.

@@ -8,7 +8,7 @@ use bincode::{Decode, Encode};
 use bytes::Bytes;
 use clinch_actor::{Audience, ConnSeat};
 use clinch_types::codec::CodecError;
-use clinch_types::{ActorId, ConnId, ConnItem, ConnKind, codec};
+use clinch_types::{ActorId, ConnId, ConnItem, ConnKind, Trailing, codec};
 
 use crate::store::keys::with_id;
 use crate::store::kinds::RecordKind;
@@ -57,6 +57,8 @@ pub(crate) struct ConnRecord {
     pub(crate) subscriptions: Vec<(String, u64)>,
     /// Code and reason of the close, while the connection is closing.
     pub(crate) closing: Option<(u16, String)>,
+    /// The subject of its scoped token. Only with the newest layout.
+    pub(crate) subject: Trailing<String>,
 }
 
 impl ConnRecord {
@@ -75,6 +77,7 @@ impl ConnRecord {
             path: self.path.clone(),
             params: self.params.clone().map(Bytes::from),
             state: self.state.clone().into(),
+            subject: self.subject.0.clone(),
         }
     }
 }
@@ -141,13 +144,22 @@ mod tests {
             opened: 4,
             subscriptions: vec![("e".into(), 5)],
             closing: Some((1000, "r".into())),
+            subject: Trailing(None),
         };
         let bytes = codec::encode(&record).unwrap();
         assert_eq!(
             bytes,
             b"\x01\x01\x02/p\x01\x01\xa0\x01\xf6\x04\x01\x01e\x05\x01\xfb\xe8\x03\x01r"
         );
+        let named = ConnRecord {
+            subject: Trailing(Some("ada".into())),
+            ..record.clone()
+        };
         assert_eq!(codec::decode::<ConnRecord>(&bytes), Ok(record));
+        let bytes = [&bytes[..], &b"\x01\x03ada"[..]].concat();
+        assert_eq!(codec::encode(&named).unwrap(), bytes);
+        assert_eq!(named.seat(ConnId(7)).subject.as_deref(), Some("ada"));
+        assert_eq!(codec::decode::<ConnRecord>(&bytes), Ok(named));
         let item = EventItem::new(
             Audience::EveryoneBut(ConnId(2)),
             ConnItem::Message {

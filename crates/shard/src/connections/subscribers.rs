@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use clinch_actor::{Audience, ConnSeat};
-use clinch_types::{ActorId, ConnId, ConnItem, limit};
+use clinch_types::{ActorId, ConnId, ConnItem, Trailing, limit};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -346,6 +346,7 @@ impl Subscriber {
                 Phase::Closing(code, reason) => Some((*code, reason.clone())),
                 Phase::Open | Phase::Gone => None,
             },
+            subject: Trailing(seat.subject.clone()),
         }
     }
 }
@@ -383,6 +384,7 @@ mod tests {
                 path: String::new(),
                 params: None,
                 state: bytes::Bytes::new(),
+                subject: None,
             };
             table.insert(conn, Subscriber::new(ActorId::default(), Arc::new(seat), 0, due));
         }

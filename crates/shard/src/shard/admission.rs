@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clinch_actor::trace::Source;
-use clinch_actor::{ActorMeta, ActorType, Error};
+use clinch_actor::{ActionKind, ActorMeta, ActorType, Error};
 use clinch_types::{
     ActorError, ActorId, CallError, CallOp, CallRequest, CreateSpec, Key, RegionHint, SendBatch, Slot,
-    Target, code, codec, fp, group,
+    Target, code, codec, fp, group, token_headers,
 };
 use tokio::time::Instant;
 
@@ -81,7 +81,48 @@ fn action_for(
         );
         return Err(ActorError::new(group::AUTH, code::FORBIDDEN, message));
     }
+    if actor_type.actions()[index].kind != ActionKind::Shared && is_marked(call, token_headers::READ_ONLY) {
+        let message = format!(
+            "the token is read-only, and the action {action:?} of {type_name} does not take `&self`: issue one without `read_only`"
+        );
+        return Err(ActorError::new(
+            group::AUTH,
+            code::INSUFFICIENT_PERMISSIONS,
+            message,
+        ));
+    }
     Ok(index)
+}
+
+fn is_marked(call: &PendingCall, header: &str) -> bool {
+    call.caller
+        .as_ref()
+        .is_some_and(|caller| caller.client.is_marked(header))
+}
+
+/// Checks that this call may push to the queues of an actor.
+fn check_push(call: &PendingCall, actor_type: &dyn ActorType, type_name: &str) -> Result<(), ActorError> {
+    if !is_marked(call, token_headers::UNTRUSTED) || actor_type.conn_hooks().can_publish {
+        return Ok(());
+    }
+    let message = format!(
+        "the queues of {type_name} are closed to publishable and scoped tokens: give it the hook `can_publish`, or use a secret token"
+    );
+    Err(ActorError::new(group::AUTH, code::FORBIDDEN, message))
+}
+
+/// Checks an action or a message without its actor.
+fn check_op(
+    call: &PendingCall,
+    actor_type: &dyn ActorType,
+    type_name: &str,
+    op: &CallOp,
+) -> Result<(), ActorError> {
+    match op {
+        CallOp::Action { name, .. } => action_for(call, actor_type, type_name, name).map(drop),
+        CallOp::Push { .. } => check_push(call, actor_type, type_name),
+        _ => Ok(()),
+    }
 }
 
 fn type_name_of(commit: &crate::store::commit::Commit, target: &Target) -> std::io::Result<Option<String>> {
@@ -197,15 +238,15 @@ impl Shard {
                 self.answer(call, Err(self.importing_error(id)));
                 return Ok(());
             }
-            if let CallOp::Action { name: action, .. } = &op
+            if matches!(op, CallOp::Action { .. } | CallOp::Push { .. })
                 && call
                     .caller
                     .as_ref()
                     .is_some_and(|caller| !caller.client.may_call_internal)
                 && let Some(name) = type_name_of(&self.commit, &target)?
                 && let Some(actor_type) = self.actor_type(&name)
-                && let Err(error) = action_for(&call, &*actor_type, &name, action)
-                && error.is(group::AUTH, code::FORBIDDEN)
+                && let Err(error) = check_op(&call, &*actor_type, &name, &op)
+                && error.group == group::AUTH
             {
                 // The key may have the answer that a secret token has got.
                 self.answer(call, Err(error.into()));
@@ -419,9 +460,7 @@ impl Shard {
         };
         // Also if the creation fails, and leaves no actor.
         call.mark = mark(&mut self.counts, ActorId::default(), &name, &op);
-        if let CallOp::Action { name: action, .. } = &op
-            && let Err(error) = action_for(&call, &*actor_type, &name, action)
-        {
+        if let Err(error) = check_op(&call, &*actor_type, &name, &op) {
             return self.answer(call, Err(error.into()));
         }
         let id = ActorId::new(self.context.region, slot, self.context.rng.u128());
@@ -499,6 +538,11 @@ impl Shard {
                     limit: limit as u64,
                 }),
             );
+        }
+        if matches!(op, CallOp::Push { .. })
+            && let Err(error) = check_push(&call, &*activation.actor_type, &activation.meta.name)
+        {
+            return self.answer(call, Err(error.into()));
         }
         let work = match op {
             CallOp::Action { name, args } => {

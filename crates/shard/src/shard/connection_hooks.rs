@@ -48,6 +48,7 @@ fn seat_for_call(call: &PendingCall, caller: &Caller) -> ConnSeat {
         path: String::new(),
         params: caller.params.clone(),
         state: Bytes::from_static(NULL),
+        subject: caller.client.subject(),
     }
 }
 

@@ -87,6 +87,7 @@ impl Shard {
                     path,
                     params,
                     state: Bytes::from_static(NULL),
+                    subject: call.caller.as_ref().and_then(|caller| caller.client.subject()),
                 });
                 Some(Work::Connect { call, seat })
             }

@@ -130,6 +130,7 @@ impl Shard {
             actors: &self.actors,
             registry: &self.context.registry,
             epochs: self.moves.epochs(self.context.id, self.epoch),
+            has_newest_layout: &*self.context.has_newest_layout,
         };
         (connections, &self.copies)
     }

@@ -45,9 +45,12 @@ enum TokensCommand {
         /// What it allows: publishable, secret, runner, admin or metrics
         #[arg(long, value_name = "KIND", value_parser = NewToken::kind_named)]
         kind: AccessKind,
-        /// The only namespace that it is valid for; default: all
+        /// The only namespace that it is valid for; default: `default`, but all for an admin or metrics token
         #[arg(long, value_name = "NAME")]
         namespace: Option<String>,
+        /// Make it valid for all namespaces
+        #[arg(long, conflicts_with = "namespace")]
+        all_namespaces: bool,
         /// How long it is valid, as in 30m, 12h, 90d, 4w or 1y; default: until it is revoked
         #[arg(long, value_name = "DURATION", value_parser = duration::lifetime)]
         expires: Option<std::time::Duration>,
@@ -94,9 +97,18 @@ struct IssueArgs {
     actor: Vec<String>,
     #[command(flatten)]
     within: InNamespace,
-    /// The user who gets it; the actor reads that from the header x-clinch-subject
+    /// The user who gets it; the actor can read that
     #[arg(long, value_name = "TEXT")]
     subject: Option<String>,
+    /// Allow only the actions and queues that are named; repeat it for each action
+    #[arg(long = "action", value_name = "NAME")]
+    actions: Vec<String>,
+    /// Likewise, for each queue
+    #[arg(long = "queue", value_name = "NAME")]
+    queues: Vec<String>,
+    /// Allow only the actions of a Rust actor that take `&self`
+    #[arg(long, conflicts_with = "queues")]
+    read_only: bool,
     /// How long it is valid, from 1s to 24h
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration::lifetime)]
     expires: std::time::Duration,
@@ -109,13 +121,19 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         TokensCommand::Create {
             kind,
             namespace,
+            all_namespaces,
             expires,
             note,
             common,
         } => {
             let expires = expires.map(|lifetime| format!("{}s", lifetime.as_secs()));
-            let body =
-                json!({ "kind": kind.name(), "namespace": namespace, "expires": expires, "note": note });
+            let mut body = json!({ "kind": kind.name(), "expires": expires, "note": note });
+            if *all_namespaces {
+                body["allNamespaces"] = json!(true);
+            } else {
+                // Without it, a node of the last release would make a token for all namespaces.
+                body["namespace"] = json!(namespace.clone().or_else(|| NewToken::default_namespace(*kind)));
+            }
             create(&body, common).await
         }
         TokensCommand::Ls { common } => {
@@ -187,6 +205,15 @@ async fn issue(args: &IssueArgs) -> Outcome {
         .expires_in(args.expires);
     if let Some(subject) = &args.subject {
         request = request.subject(subject);
+    }
+    if !args.actions.is_empty() {
+        request = request.actions(&args.actions);
+    }
+    if !args.queues.is_empty() {
+        request = request.queues(&args.queues);
+    }
+    if args.read_only {
+        request = request.read_only();
     }
     let issued = client
         .ask::<IssuedToken>(Method::POST, "/auth/tokens", Some(&json!(request)))

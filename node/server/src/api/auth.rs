@@ -420,7 +420,9 @@ impl Valid<'_> {
                 format!("the token is valid for namespace {mine:?} only, not for the whole cluster")
             }
             (Some(mine), Some(asked)) if mine != asked => {
-                format!("the token is valid for namespace {mine:?}, not for {asked:?}")
+                format!(
+                    "the token is valid for namespace {mine:?}, not for {asked:?}: `clinch tokens create` takes `--namespace` or `--all-namespaces`"
+                )
             }
             _ => return Ok(()),
         };

@@ -67,10 +67,10 @@ async fn each_route_answers_each_token_as_the_matrix_says() {
     check_column(&nodes, 3, |request| request.token("wrong")).await;
     let kinds = [
         "metrics",
-        "publishable",
+        "publishable --all-namespaces",
         "secret --namespace other",
-        "secret",
-        "runner",
+        "secret --all-namespaces",
+        "runner --all-namespaces",
         "admin",
     ];
     for (column, kind) in (4..).zip(kinds) {

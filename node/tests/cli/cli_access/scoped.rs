@@ -406,6 +406,11 @@ fn scoped_token_requests_past_a_limit_are_refused_by_name() {
         body[name] = value;
         user.request("POST", "/auth/tokens?namespace=default", &body.to_string())
     };
+    let narrowed = |text: &str, name: &str, value: Value| {
+        let mut grant = grant(text);
+        grant[name] = value;
+        json!([grant])
+    };
     for (name, value, said) in [
         ("duration", json!(86401), "86401 s, it must be 1 to 86400"),
         ("duration", json!(0), "0 s"),
@@ -413,6 +418,16 @@ fn scoped_token_requests_past_a_limit_are_refused_by_name() {
         ("grants", json!([]), "0 grants"),
         ("grants", json!([grant("pool read any")]), "`pool`"),
         ("grants", json!([grant("actor write any")]), "`write`"),
+        (
+            "grants",
+            narrowed("actor read any", "actions", json!(["pay"])),
+            "only a grant on",
+        ),
+        (
+            "grants",
+            narrowed("actor_gateway read any", "actions", Value::Null),
+            "null",
+        ),
         ("subject", json!("a".repeat(4000)), "at most 4096"),
         ("subject", json!("ada\r\nx: y"), "control character"),
         ("subject", json!("ada "), "space"),

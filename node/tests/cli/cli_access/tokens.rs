@@ -247,6 +247,36 @@ fn token_bug_last_token_opens_is_caught() {
 }
 
 #[test]
+fn token_is_for_the_default_namespace_unless_it_asks_for_all() {
+    let nodes = Nodes::new();
+    let _node = start(&nodes, 1, &file_token("admin", "sesame"));
+    let admin = User::new(nodes.gateway(1), "sesame");
+    admin.run("namespaces create shop");
+    for (kind, at_shop) in [
+        ("publishable", 403),
+        ("secret", 403),
+        ("runner", 403),
+        ("admin", 200),
+    ] {
+        let (_, made) = admin.request("POST", "/cluster/tokens", &json!({ "kind": kind }).to_string());
+        for (token, at_shop) in [
+            (made["token"].as_str().unwrap().to_owned(), at_shop),
+            (admin.run(&format!("tokens create --kind {kind}")), at_shop),
+            (
+                admin.run(&format!("tokens create --kind {kind} --all-namespaces")),
+                200,
+            ),
+        ] {
+            let holder = User::new(nodes.gateway(1), &token);
+            let statuses = ["default", "shop"].map(|namespace| holder.increment(namespace).0);
+            assert_eq!(statuses, [200, at_shop], "{kind}");
+        }
+    }
+    let both = r#"{"kind":"secret","namespace":"shop","allNamespaces":true}"#;
+    assert_eq!(admin.request("POST", "/cluster/tokens", both).0, 400);
+}
+
+#[test]
 fn inspector_tokens_are_revoked_together_and_are_not_listed() {
     let nodes = Nodes::new();
     let node = start(&nodes, 1, &file_token("admin", "sesame"));

@@ -4,6 +4,7 @@ mod embedded;
 mod inspector;
 mod inspector_token;
 mod internal;
+mod narrowed;
 mod overview;
 mod raw_http;
 mod rooms;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::extract::Request;
 use axum::response::Response;
-use clinch_types::{CallOp, Wait, code, group, limits};
+use clinch_types::{CallOp, Wait, code, group, limits, token_headers};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -48,7 +48,11 @@ pub(crate) async fn answer(
     let audience = Audience::of(gateway, &parts.headers, address.token.as_deref());
     let encoding = call::encoding_of(&parts.headers)?;
     let modern = call::undoes_markers(&address, &parts.headers);
+    let is_trusted = call::is_trusted(gateway, &parts.headers, address.token.as_deref());
     let mut call = call::of_request(gateway, &parts.headers, address.who, address.token)?;
+    if !is_trusted && let Some(client) = &mut call.request.client {
+        client.mark(token_headers::UNTRUSTED);
+    }
     let max = limits::QUEUE_MESSAGE_MAX + ACTION_MAX;
     let body = gateway.bodies.read(body, max).await?;
     let message = decode(encoding, call::writer_of(&parts.headers), &body.bytes)?;

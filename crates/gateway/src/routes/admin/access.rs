@@ -11,10 +11,12 @@ use crate::table::RouteRequest;
 
 /// The body of `POST /cluster/tokens`.
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct CreateBody {
     kind: String,
     namespace: Option<String>,
+    #[serde(default)]
+    all_namespaces: bool,
     expires: Option<String>,
     note: Option<String>,
 }
@@ -58,10 +60,20 @@ pub(crate) async fn reload(gateway: &Gateway, _: &RouteRequest) -> Result<Respon
 pub(crate) async fn create_token(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
     let body: CreateBody = request.json()?;
     let lifetime = body.expires.as_deref().map(NewToken::lifetime_in).transpose();
+    let kind = NewToken::kind_named(&body.kind).map_err(HttpError::invalid_input)?;
+    let namespace = match (body.namespace, body.all_namespaces) {
+        (Some(_), true) => {
+            return Err(HttpError::invalid_input(
+                "the body has `namespace` and `allNamespaces`: leave one out",
+            ));
+        }
+        (None, false) => NewToken::default_namespace(kind),
+        (namespace, _) => namespace,
+    };
     let token = NewToken {
-        kind: NewToken::kind_named(&body.kind).map_err(HttpError::invalid_input)?,
+        kind,
         lifetime: lifetime.map_err(HttpError::invalid_input)?,
-        namespace: body.namespace,
+        namespace,
         note: body.note.unwrap_or_default(),
     };
     let made = gateway

@@ -12,11 +12,11 @@ use std::sync::{Arc, Weak};
 use clinch_gateway::scoped::{IssuedToken, ScopedToken, ScopedTokens, TokenRequest};
 use clinch_gateway::{BoxFuture, RouteRequest, Scope};
 use clinch_membership::{AccessCommand, ClusterState, Command};
-use clinch_types::{ActorError, code, group};
+use clinch_types::{ActorError, LAYOUT_NEWEST, code, group};
 
 use self::claims::{Claims, Issuer};
-use super::NodeBackend;
 use super::model::{Enforced, TokenRevoked};
+use super::{NodeBackend, invalid};
 
 /// Issues scoped tokens in the handlers of a program. [`Node::token_issuer`](crate::Node::token_issuer) makes it. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -26,14 +26,15 @@ impl TokenIssuer {
     /// Issues a token that every gateway of the cluster accepts.
     ///
     /// # Errors
-    /// When the request is past a limit, its namespace does not exist, or the node has stopped.
+    /// When the request is past a limit, its namespace does not exist, or the node has stopped. A token that names actions or queues, or is
+    /// read-only, also needs the newest data layout.
     pub async fn issue(&self, request: TokenRequest) -> Result<IssuedToken, ActorError> {
         let node = self
             .0
             .upgrade()
             .ok_or_else(|| unavailable("the node has stopped"))?;
         let token = ScopedToken::requested(request, node.clock.wall())?;
-        let (state, secret) = secret_for(&node, &token.namespace).await?;
+        let (state, secret) = secret_for(&node, &token).await?;
         issued(Claims::new(token, Issuer::Node, &state), &secret)
     }
 }
@@ -48,7 +49,7 @@ impl ScopedTokens for NodeBackend {
             let mut token = ScopedToken::requested(request, self.clock.wall())?;
             self.tokens
                 .authorize(issuer, Scope::Secret, Some(&token.namespace))?;
-            let (state, secret) = secret_for(self, &token.namespace).await?;
+            let (state, secret) = secret_for(self, &token).await?;
             let (issuer, end) = self.tokens.as_issuer(issuer, &secret)?;
             token.expires_ts = end.map_or(token.expires_ts, |end| end.min(token.expires_ts));
             issued(Claims::new(token, issuer, &state), &secret)
@@ -76,14 +77,21 @@ fn unavailable(why: &str) -> ActorError {
     )
 }
 
-/// A cluster state with this namespace, and its secret. The first request makes the secret.
+/// A cluster state in which this token can be issued, and its secret. The first request makes the secret.
 async fn secret_for(
     node: &NodeBackend,
-    namespace: &str,
+    token: &ScopedToken,
 ) -> Result<(Arc<ClusterState>, [u8; 32]), ActorError> {
     let mut state = node.recent_state()?;
-    if !state.serves_namespace(namespace) {
-        let shown: String = namespace.chars().take(64).collect();
+    // An owner of the last release would let a read-only token write.
+    if token.is_narrowed() && !state.layouts.is_newest() {
+        return Err(invalid(format!(
+            "a token with `actions`, `queues` or `read_only` needs data layout {LAYOUT_NEWEST}: when all nodes run this release, \
+             `clinch set layout {LAYOUT_NEWEST}` ends the wait for it"
+        )));
+    }
+    if !state.serves_namespace(&token.namespace) {
+        let shown: String = token.namespace.chars().take(64).collect();
         return Err(ActorError::new(
             group::NAMESPACE,
             code::NOT_FOUND,

@@ -54,6 +54,24 @@ fn scoped_token_gets_503_only_at_a_node_of_its_cluster_that_is_behind() {
 }
 
 #[test]
+fn narrowed_token_has_its_limits_inside_its_grant() {
+    let request = TokenRequest::for_actor(ActorId::default())
+        .actions(["get"])
+        .read_only();
+    let claims = Claims::new(
+        ScopedToken::requested(request, NOW).unwrap(),
+        Issuer::Node,
+        &cluster(1),
+    );
+    assert!(
+        serde_json::to_string(&claims)
+            .unwrap()
+            .contains(r#""operations":["read"],"actions":["get"],"read_only":true}]"#),
+        "0.1.3 refuses an unknown field of a grant, and ignores any other"
+    );
+}
+
+#[test]
 fn scoped_token_keeps_its_claims_lasts_an_hour_and_takes_no_change() {
     let state = with_secret(&cluster(1), 1);
     let token = token_of(&state);
