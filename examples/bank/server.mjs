@@ -1,18 +1,11 @@
 // The bank as TypeScript actors. An account begins at 0, and may be overdrawn.
-import { createHmac } from "node:crypto";
 import { UserError, actor, setup } from "rivetkit";
 import { db } from "rivetkit/db";
 
 // Calls and schedules may run again after a crash. So each entry has the id of its payment, and is inserted only once.
 const ADD_ENTRY = "INSERT OR IGNORE INTO entries VALUES (?, ?)";
 
-// Only the runners know this proof. A schedule has no connection.
-const params = { proof: createHmac("sha256", process.env.RIVET_TOKEN ?? "").update("internal").digest("hex") };
-/** @param {{ conn?: { params: unknown } }} c */
-function refuseBrowsers({ conn }) {
-	if (conn && Object(conn.params).proof !== params.proof) throw new UserError("this action is internal", { code: "forbidden" });
-}
-
+// Give browsers only scoped tokens that name `pay` and `balance`: any other token can also call `transfer` and `deposit`.
 const account = actor({
 	db: db({
 		onMigrate: async (sql) => {
@@ -26,16 +19,14 @@ const account = actor({
 			await c.schedule.after(0, "transfer", id, to, amount);
 		},
 		transfer: async (c, /** @type {string} */ id, /** @type {string} */ to, /** @type {number} */ amount) => {
-			refuseBrowsers(c);
 			try {
 				await c.db.execute(ADD_ENTRY, `out ${id}`, -amount);
-				await c.client().account.getOrCreate([to], { params }).deposit(`${c.actorId} ${id}`, amount);
+				await c.client().account.getOrCreate([to]).deposit(`${c.actorId} ${id}`, amount);
 			} catch {
 				await c.schedule.after(500, "transfer", id, to, amount);
 			}
 		},
 		deposit: async (c, /** @type {string} */ id, /** @type {number} */ amount) => {
-			refuseBrowsers(c);
 			await c.db.execute(ADD_ENTRY, `in ${id}`, amount);
 			c.broadcast("deposited", amount);
 		},

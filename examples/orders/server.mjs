@@ -1,16 +1,9 @@
 // An order as a workflow, and the stock of a shop as an SQL table.
-import { createHmac } from "node:crypto";
 import { UserError, actor, queue, setup } from "rivetkit";
 import { db } from "rivetkit/db";
 import { workflow } from "rivetkit/workflow";
 
-// Only the runners know this proof. A schedule has no connection.
-const params = { proof: createHmac("sha256", process.env.RIVET_TOKEN ?? "").update("internal").digest("hex") };
-/** @param {{ conn?: { params: unknown } }} c */
-function refuseBrowsers({ conn }) {
-	if (conn && Object(conn.params).proof !== params.proof) throw new UserError("this action is internal", { code: "forbidden" });
-}
-
+// Give browsers only scoped tokens that name their actions: any other token can also call `deliver` and `reserve`.
 const shop = actor({
 	db: db({
 		onMigrate: async (sql) => {
@@ -28,7 +21,6 @@ const shop = actor({
 		},
 		// A step of a workflow may run again after a crash, so a second call for the same order changes nothing.
 		reserve: async (c, /** @type {string} */ order, /** @type {string} */ item) => {
-			refuseBrowsers(c);
 			await c.db.execute("INSERT OR IGNORE INTO reservations SELECT ?, item FROM stock WHERE item = ? AND count > 0", order, item);
 			return (await c.db.execute("SELECT 1 FROM reservations WHERE order_id = ?", order)).length > 0;
 		},
@@ -42,7 +34,7 @@ const order = actor({
 	run: workflow(async (flow) => {
 		const { body: item } = await flow.queue.next("wait for the item", { names: ["placed"] });
 		const isReserved = await flow.step("reserve", async (c) => {
-			const found = await c.client().shop.getOrCreate(["main"], { params }).reserve(c.actorId, item);
+			const found = await c.client().shop.getOrCreate(["main"]).reserve(c.actorId, item);
 			c.state.status = found ? "reserved" : "sold out";
 			return found;
 		});

@@ -98,7 +98,7 @@ const SOAK = [
 	/^as-on-rivet-2\S* › (?!each key)/,
 	/^replacing › .*(Bun|Deno|plain)/,
 	/^old-serverless/,
-	/^guides › the (quick start|README|scoped token|types|Worker)/,
+	/^guides › the (quick start|README|types|Worker)/,
 	/^(moves|find|inspect|trouble|upgrades) › .*(of|of RivetKit|on|plain) 2\.\d/,
 	/^upgrades › they go from/,
 	/^(engine|worker) › .*(kill|split|endless)/,

@@ -3,6 +3,7 @@ import { execFile, execFileSync } from "node:child_process";
 import { copyFileSync, cpSync, mkdirSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
+import { createClient } from "rivetkit-3.0.0/client";
 import { assert, unique, until } from "../lib/checks.mjs";
 
 const inRepository = (path) => join(process.env.REPOSITORY, path);
@@ -47,14 +48,18 @@ export const bank = {
 			const { stdout } = await promisify(execFile)(cluster.clinch, [...args, process.execPath, "server.mjs"], { cwd: cluster.dir });
 			assert.ok(JSON.parse(stdout).passed, stdout);
 		},
-		async "a client cannot call the targets of its schedule and of its call"(t) {
+		async "a browser cannot call the targets of its schedule and of its call"(t) {
 			await t.cluster.dev("--", process.execPath, "server.mjs");
 			const { gateway } = t.cluster;
 			await t.cluster.command("actors", "call", "account", "ada", "pay", '["first", "bob", 30]');
-			const bob = (await t.client(gateway)).account.getOrCreate(["bob"]);
+			const id = await (await t.client(gateway)).account.getOrCreate(["bob"]).resolve();
+			const token = (await t.cluster.command("tokens", "issue", "--actor", id, "--action", "pay", "--action", "balance")).trim();
+			const browser = createClient({ endpoint: gateway.url, getToken: async () => token });
+			t.defer(() => void browser.dispose());
+			const bob = browser.account.getForId(id);
 			for (const way of [bob, bob.connect()]) {
 				const codes = [way.deposit("gift", 5), way.transfer("theft", "ada", -5)].map((call) => call.catch((error) => error.code));
-				assert.equal(await Promise.all(codes), ["forbidden", "forbidden"]);
+				assert.equal(await Promise.all(codes), ["insufficient_permissions", "insufficient_permissions"]);
 			}
 			await until("the payment", async () => (await bob.balance()) === 30);
 		},

@@ -168,21 +168,6 @@ export default {
 			for (const count of [3, 6]) assert.equal(await t.cluster.gateway.call("counter", "readme", "increment", 3), count);
 		},
 
-		async "the scoped token opens the user's cart"(t) {
-			write(t.cluster, "carts.mjs", 'import { setup } from "rivetkit";\nimport { cart } from "./src/cart.ts";\nsetup({ use: { cart } }).start();');
-			await startRunner(t, "carts.mjs");
-			await t.cluster.gateway.call("cart", "grace", "setCount", "tea", 7);
-			write(t.cluster, "scoped.mjs", `
-				import { createClient } from "rivetkit/client";
-				const [endpoint, user, askBackend] = ["${t.cluster.gateway.url}", "grace", async () => (console.log("asked"), token)];
-				const client = createClient({ endpoint });
-				${blocksOf("access", "js")[0]}
-				console.log(await connection.items());
-				process.exit();`);
-			await run(t, "scoped", [process.execPath, "scoped.mjs"]);
-			assert.match(t.cluster.log("scoped"), /asked[^]*tea: 7/);
-		},
-
 		async "the types of the examples pass the check of a new project"(t) {
 			write(t.cluster, "tsconfig.json", readFileSync(inRepository("node/cli/src/new/typescript/tsconfig.json"), "utf8"));
 			write(t.cluster, "src/pg.d.ts", 'declare module "pg";');

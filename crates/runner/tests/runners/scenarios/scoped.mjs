@@ -5,6 +5,9 @@ import { Socket, dialAsRunner } from "../lib/sockets.mjs";
 
 const INSUFFICIENT = "auth.insufficient_permissions";
 
+const grantOf = (id, fields) => ({ resource: "actor_gateway", target: { id }, operations: ["read"], ...fields });
+const outcomeOf = (call) => call.then(() => "ok", (error) => `${error.group}.${error.code}`);
+
 async function start(cluster) {
 	await cluster.up();
 	// RivetKit's test mode sets this variable.
@@ -68,6 +71,57 @@ const scenarios = {
 		const grants = [{ resource: "actor_gateway", target: { id }, operations: ["read"] }];
 		const foreign = gateway.with(await gateway.must("POST", "/auth/tokens", { namespace: "shop", grants }));
 		assert.equal((await foreign.request("GET", `/gateway/${id}/request/`)).outcome, "404 actor.not_found", "a token of another namespace");
+	},
+
+	async "a token that names its actions opens no others, in both languages and each encoding"(t) {
+		const { gateway } = t.cluster;
+		const backend = await t.client(gateway);
+		for (const [name, closed] of [["cart", "subject"], ["counter", "getCount"]]) {
+			const id = await backend[name].getOrCreate([unique()]).resolve();
+			const { token } = await backend.auth.issueToken({ grants: [grantOf(id, { actions: ["increment"] })] });
+			let count = 0;
+			for (const encoding of ["json", "cbor", "bare"]) {
+				const client = createClient({ endpoint: gateway.url, encoding, getToken: async () => token });
+				t.defer(() => void client.dispose());
+				const handle = client[name].getForId(id);
+				for (const way of [handle, handle.connect()]) {
+					assert.equal(await soon("a refusal", outcomeOf(way[closed]())), INSUFFICIENT, `${name} in ${encoding}`);
+					assert.equal(await soon("a call", way.increment(1)), ++count, `the count of ${name} in ${encoding}`);
+				}
+			}
+		}
+	},
+
+	async "a narrowed token hears the events of a TypeScript actor, and finds its other doors closed"(t) {
+		const { gateway } = t.cluster;
+		const cart = (await t.client(gateway)).cart.getOrCreate([unique()]);
+		const id = await cart.resolve();
+		const holder = async (fields) => gateway.with(await gateway.must("POST", "/auth/tokens", { grants: [grantOf(id, fields)] }));
+		const [named, reader] = [await holder({ actions: ["increment"], queues: ["jobs"] }), await holder({ read_only: true })];
+		const post = async (as, path) => (await as.request("POST", `/gateway/${id}/${path}`, { args: [1], body: 1, name: "others" })).outcome;
+		assert.equal(await post(named, "queue/jobs"), "ok", "its queue");
+		for (const path of ["queue/others", "queue", "request/", "request/action/subject", "action/subjec%74", "action/increment/subject"]) {
+			assert.equal(await post(named, path), `403 ${INSUFFICIENT}`, path);
+		}
+		assert.equal(await post(reader, "action/subject"), `403 ${INSUFFICIENT}`, "a read-only token");
+		assert.equal((await (await Socket.open(named, `/gateway/${id}/websocket/`)).untilClosed()).reason, INSUFFICIENT, "a raw WebSocket");
+
+		// Of two names, the gateway checks the one that the runner takes.
+		const socket = await Socket.open(named, `/gateway/${id}/connect`, { protocols: ["rivet_encoding.json"] });
+		await socket.next();
+		for (const [first, last, answer] of [["increment", "subject", "insufficient_permissions"], ["subject", "increment", '"output":7']]) {
+			socket.ws.send(`{"body":{"tag":"ActionRequest","val":{"id":1,"name":"${first}","name":"${last}","args":[7]}}}`);
+			assert.ok(String(await socket.next()).includes(answer), `the answer to ${first} and ${last}`);
+		}
+		socket.ws.send(Buffer.from([4, 0, 0, 1, 7, ...Buffer.from("subject"), 1, 0x80]));
+		assert.equal((await socket.untilClosed()).reason, "actor.invalid_request", "a frame in another encoding");
+
+		const client = createClient({ endpoint: gateway.url, encoding: "cbor", getToken: async () => reader.token });
+		t.defer(() => void client.dispose());
+		const [connection, heard] = [client.cart.getForId(id).connect(), []];
+		connection.on("announced", (text) => heard.push(text));
+		assert.equal(await soon("a refusal", outcomeOf(connection.subject())), INSUFFICIENT, "a read-only connection");
+		await until("the event", async () => (await cart.announce("hello"), heard.includes("hello")));
 	},
 
 	async "the inspector answers in RivetKit's test mode"({ cluster: { gateway } }) {

@@ -183,7 +183,7 @@ const scenarios = {
 		const [key, runner] = [unique(), await create()];
 		assert.equal(await admin.call("counter", key, "increment", 7), 7, "the count");
 		const id = await admin.idOf("counter", key);
-		const client = await admin.must("POST", "/cluster/tokens", { kind: "publishable" });
+		const client = await admin.must("POST", "/cluster/tokens", { kind: "publishable", allNamespaces: true });
 		const own = atob((await admin.must("GET", `/actors/${id}/kv/keys/Aw==?namespace=green`)).value);
 		const connect = (gateway) => open(gateway, `/gateway/${id}/connect`, { protocols: ["rivet_encoding.json"] });
 		for (const [revoked, socket] of [
