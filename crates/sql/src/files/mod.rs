@@ -4,6 +4,7 @@
 
 mod database;
 mod dump;
+mod erasing;
 mod merge;
 
 use std::fs::File;
@@ -13,6 +14,7 @@ use std::path::Path;
 use rusqlite::{Connection, OpenFlags};
 
 pub use self::database::{run, try_migrations};
+pub use self::erasing::erase_copies;
 pub use self::merge::Merged;
 use crate::Error;
 

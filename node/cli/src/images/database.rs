@@ -70,6 +70,13 @@ impl Database {
         self.file.path()
     }
 
+    /// Also removes the copies of deleted rows that SQLite keeps in tables of its own.
+    #[cfg(feature = "sql")]
+    pub(super) fn erase_copies(&self) -> Result<()> {
+        clinch_actor::database::files::erase_copies(self.path())?;
+        Ok(erase_deleted(self.file.as_file())?)
+    }
+
     /// Gives the actor the database as it is now.
     pub(super) fn store(mut self, actor: &mut ActorCopy) -> Result<()> {
         let (file, mut page) = (self.file.as_file(), [0; PAGE]);

@@ -143,6 +143,8 @@ pub(crate) async fn rewrite_database(remote: &Remote, shown: &Name) -> Outcome {
             database.path().metadata()?.len() > 0,
             "the actor has no SQL database"
         );
+        #[cfg(feature = "sql")]
+        database.erase_copies()?;
         database.store(actor)
     };
     let gateway = Gateway::reach(remote).await?;
