@@ -2,6 +2,7 @@
 //!
 //! Not here: the search (`clinch-shard`), the formats of hosted actors (`clinch-runner`).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -42,6 +43,32 @@ pub struct HostedReader {
     /// The run of the workflow.
     pub run: ReadHosted<Run>,
 }
+
+/// The KV entries of one actor between two of its turns. All methods fail when the store does.
+pub trait IdleKv {
+    /// The value of a key.
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error>;
+
+    /// The first keys from `start` on, and before `end`.
+    fn keys(&self, start: &[u8], end: &[u8], most: usize) -> Result<Vec<Vec<u8>>, Error>;
+}
+
+/// A step towards a database of a hosted actor that has no patches.
+#[derive(Default)]
+pub struct UnpatchedKv {
+    /// Writes that change no page. `None` deletes the entry.
+    pub writes: BTreeMap<Vec<u8>, Option<Bytes>>,
+    /// The key at which the next step begins. `None` after the last one.
+    pub next: Option<Vec<u8>>,
+    /// Whether a dictionary is left, which only the node of the actor's runner can delete.
+    pub is_in_use: bool,
+}
+
+/// Finds the step that begins at a key, from the state and the entries of a storage actor.
+pub type Unpatch = fn(&[u8], &[u8], &dyn IdleKv) -> Result<UnpatchedKv, Error>;
+
+/// A node has it among the data of its registry.
+pub struct HostedUnpatcher(pub Unpatch);
 
 /// The SQL database of a hosted actor, in the state and the entries of its storage actor. An error says why it cannot be replaced.
 pub trait StoredDatabase: Send {

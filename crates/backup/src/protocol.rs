@@ -47,6 +47,16 @@ pub enum Request {
     },
     /// Whether the times of cuts are those of a majority of clocks → `bool`.
     HasThreeClocks,
+    /// The owner stores the next patched pages and states of a shard whole → `Option<`[`Unpatched`]`>`. `None` if the data layout of
+    /// the cluster does not allow that.
+    Unpatch {
+        /// The cluster to which the key belongs.
+        cluster: ClusterId,
+        /// The shard.
+        shard: ShardId,
+        /// The key at which the step begins. Empty for the first one.
+        from: Vec<u8>,
+    },
 }
 
 impl Request {
@@ -58,6 +68,7 @@ impl Request {
             | Self::Read(_)
             | Self::Cut { .. }
             | Self::Stored(..)
+            | Self::Unpatch { .. }
             | Self::HasThreeClocks => "/cluster/backup/feed",
             Self::BeginRestore { is_dry_run: true, .. } | Self::Fill(_) => "/cluster/restore/fill",
             Self::BeginRestore { .. } | Self::FinishRestore { .. } => "/cluster/restore",
@@ -124,6 +135,19 @@ pub struct Fed {
     pub record_bytes: u32,
     /// Whether further entries wait.
     pub is_behind: bool,
+}
+
+/// A step of storing a shard without patches.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Unpatched {
+    /// The key at which the next step begins. `None` after the last one.
+    pub next: Option<Vec<u8>>,
+    /// About how many bytes it has read and written.
+    pub bytes: u32,
+    /// The last entry that the owner had applied before it.
+    pub before: u64,
+    /// An entry at which it is committed.
+    pub after: u64,
 }
 
 /// One moment of a cluster.

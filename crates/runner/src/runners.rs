@@ -12,7 +12,9 @@ use clinch_actor::{BoxFuture, Ctx, Registry};
 use clinch_client::{Recent, Router};
 use clinch_seams::{NodeRng, Tasks};
 use clinch_transport::{Class, Inbound, Refusal, RefusalCode, Transport};
-use clinch_types::{ActorError, CallError, Clock, NodeId, RegionId, WallMs, codec, hosted, kind};
+use clinch_types::{
+    ActorError, ActorId, CallError, Clock, NodeId, RegionId, Target, WallMs, codec, hosted, kind,
+};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -27,7 +29,8 @@ use crate::protocol::{Close, TunnelId};
 use crate::serverless::{Handlers, Requests, Web};
 use crate::socket::{Leaving, Sockets, eviction};
 use crate::storage::import::origins::OriginCache;
-use crate::storage::{Record, SocketId};
+use crate::storage::messages::{Found, Query};
+use crate::storage::{Record, SocketId, UNPATCHER, query};
 use crate::tunnel::Links;
 
 /// Timeout of a request to another node.
@@ -141,6 +144,8 @@ pub(crate) enum PeerRequest {
     Calls(Subject),
     /// → the hashes of what runners have lately reported to the receiver.
     Heard,
+    /// The generation of this actor on this socket deletes its dictionary. → whether it has.
+    DeleteDictionary(SocketId, ActorId),
 }
 
 impl Runners {
@@ -197,6 +202,7 @@ impl Runners {
         let registry = registry
             .data(Arc::downgrade(&runners))
             .data(runners.failed_starts.clone())
+            .data(UNPATCHER)
             .data(crate::inspect::READER);
         (runners, registry)
     }
@@ -245,6 +251,7 @@ impl Runners {
 
     /// Answers a request of the kind [`kind::RUNNERS`] from another node.
     pub fn answer_peer(&self, from: NodeId, inbound: Inbound) {
+        let mut wait = None;
         let answer = codec::decode(&inbound.body).and_then(|request| match request {
             PeerRequest::List(list) => {
                 // The cluster state that says so may come later.
@@ -257,11 +264,39 @@ impl Runners {
             PeerRequest::HasRequest(socket) => codec::encode(&self.requests.has(socket)),
             PeerRequest::Calls(subject) => codec::encode(&self.calls.of(&subject)),
             PeerRequest::Heard => codec::encode(&self.calls.heard()),
+            PeerRequest::DeleteDictionary(socket, actor) => {
+                wait = Some(self.sockets.delete_dictionary(socket, actor));
+                Ok(Vec::new())
+            }
         });
+        if let Some(done) = wait {
+            self.tasks.spawn_until_stop(async move {
+                let answer = codec::encode(&done.await.unwrap_or(false));
+                inbound.respond(answer.unwrap_or_default().into());
+            });
+            return;
+        }
         match answer {
             Ok(answer) => inbound.respond(answer.into()),
             Err(error) => inbound.refuse(Refusal::new(RefusalCode::Invalid, error.to_string())),
         }
+    }
+
+    /// Lets the node on whose runner an actor runs delete its dictionary. Returns whether it has, within this time.
+    pub async fn delete_dictionary(&self, actor: ActorId, patience: Duration) -> bool {
+        let deleted = async {
+            let located = query::<Found>(&self.router, Target::Id(actor), Query::Locate);
+            let place = Box::pin(located).await.ok()?.1.place?;
+            if place.node == self.node {
+                return self.sockets.delete_dictionary(place.socket, actor).await.ok();
+            }
+            let body = codec::encode(&PeerRequest::DeleteDictionary(place.socket, actor)).ok()?;
+            let call = self
+                .transport
+                .call(place.node, Class::Control, kind::RUNNERS, body.into(), patience);
+            codec::decode::<bool>(&Box::pin(call).await.ok()?).ok()
+        };
+        matches!(tokio::time::timeout(patience, deleted).await, Ok(Some(true)))
     }
 
     /// The runners of one namespace, or of all, as this node knows them.

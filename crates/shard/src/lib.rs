@@ -71,6 +71,7 @@ pub use regions::switches::{HomeKey, KeysPage, SwitchStep, SwitchTask};
 pub use runtime::slow_calls::{LAST_STAGE_MAX, WIND_DOWN_MAX};
 pub use sends::incoming::BatchReply;
 pub use shard::regions::switching::waits_for_switch;
+pub use shard::unpatching::{Unpatched, Unpatching};
 pub use shard::wind_down::{WindDown, is_needed_to_finish};
 pub use shard::{Asked, Finished, Held, Prefetched, Shard, WaitingBatch};
 pub use split::slots::{first_record, given_slots, goes_along, last_given_slots};

@@ -16,6 +16,7 @@ pub const OFF_BEFORE_NEWEST: &[&str] = &[
     "refusal of used ids of runs",
     "scoped tokens that name actions or are read-only",
     "stored subjects of connections",
+    "erasing of overwritten values from backups",
     "undoing of the losers of races",
     "listing of failed schedules",
     "expiry of failed sends",

@@ -302,9 +302,11 @@ fn keep_spares_the_last_intact_cut_until_another_one_is_stored() {
     let (site, begun) = (Site::start(), Instant::now());
     site.add("a", 1);
     site.back_up(&[]);
-    let first = site.files("");
+    let (first, stored) = (site.files(""), Instant::now());
     site.store("large");
-    site.back_up(&[]);
+    // A younger full copy, which the third cut continues.
+    std::thread::sleep(Duration::from_secs(1));
+    site.back_up(&["--full"]);
     let added = site
         .files("shards")
         .into_iter()
@@ -327,7 +329,7 @@ fn keep_spares_the_last_intact_cut_until_another_one_is_stored() {
 
     // The first cut becomes too old with the third one.
     let keep = begun.elapsed().as_secs() + 1;
-    std::thread::sleep(Duration::from_secs(keep));
+    std::thread::sleep(Duration::from_secs(keep).saturating_sub(stored.elapsed()));
     let said = failure_of(&[&args[..], &[&format!("{keep}s")]].concat(), 1);
     assert!(said.contains(added) && said.contains("Cut 3 needs it"), "{said}");
     assert!(first.iter().all(|file| file.exists()));

@@ -35,11 +35,15 @@ fn difference(base: &[u8], page: &[u8]) -> Option<Vec<u8>> {
     Some([&crc32c::crc32c(page).to_le_bytes()[..], &steps].concat())
 }
 
-/// The packed page. `None` if the patch does not fit the base.
+/// The packed page. `None` if the patch does not fit the base. The base may be that page already: it is stored whole at any time, also
+/// between a reader's reads of the patch and of the base.
 pub fn join(base: &[u8], patch: &[u8]) -> Option<Vec<u8>> {
     let (crc, steps) = patch.split_first_chunk()?;
-    let page = Pieces::of(base).patched(steps).ok()?.join();
-    (crc32c::crc32c(&page) == u32::from_le_bytes(*crc)).then_some(page)
+    let fits = |page: &[u8]| crc32c::crc32c(page) == u32::from_le_bytes(*crc);
+    match Pieces::of(base).patched(steps).map(|pieces| pieces.join()) {
+        Ok(page) if fits(&page) => Some(page),
+        _ => fits(base).then(|| base.to_vec()),
+    }
 }
 
 #[cfg(test)]
@@ -51,6 +55,7 @@ mod tests {
         let patch = [0x83, 0x92, 0x06, 0xe3, 0, 8, 1, b'9'];
         assert_eq!(difference(b"12345678", b"123456789").unwrap(), patch);
         assert_eq!(join(b"12345678", &patch).unwrap(), b"123456789");
+        assert_eq!(join(b"123456789", &patch).unwrap(), b"123456789");
         assert_eq!([join(b"02345678", &patch), join(b"1", &patch)], [None, None]);
     }
 }

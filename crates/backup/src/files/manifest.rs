@@ -40,8 +40,20 @@ pub(crate) struct ShardFiles {
     pub(crate) last_record: Vec<u8>,
     /// The bytes of writes at the end of the walk.
     pub(crate) walk_bytes: u64,
+    /// Earlier releases have not noted it.
+    #[serde(default)]
+    pub(crate) began: Began,
     /// The first one begins with the walk.
     pub(crate) runs: Vec<Run>,
+}
+
+/// When a full copy of a shard has begun.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Began {
+    /// By the clock of the command.
+    pub(crate) at: WallMs,
+    /// The files have nothing that was erased up to this entry. 0 if the shard has kept its patches.
+    pub(crate) index: u64,
 }
 
 /// The files that one command has written for one walk of a shard, and for the writes after it.
@@ -203,6 +215,7 @@ mod tests {
             },
             last_record: vec![1],
             walk_bytes: 0,
+            began: Began::default(),
             runs: vec![run],
         };
         Manifest {
@@ -229,6 +242,17 @@ mod tests {
             assert!(Manifest::decode(&flipped).is_err(), "byte {at}");
             assert!(Manifest::decode(&file[..at]).is_err(), "{at} bytes");
         }
+    }
+
+    #[test]
+    fn the_beginning_of_a_full_copy_keeps_its_bytes_and_may_be_missing() {
+        let (json, began) = (
+            serde_json::to_string(&manifest("ab")).unwrap(),
+            r#""began":{"at":0,"index":0},"#,
+        );
+        assert!(json.contains(began));
+        let earlier = json.replace(began, "");
+        assert_eq!(Manifest::parse(earlier.as_bytes()), Ok(manifest("ab")));
     }
 
     #[test]

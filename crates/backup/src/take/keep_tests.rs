@@ -97,6 +97,7 @@ impl Memory {
                 position,
                 last_record: Vec::new(),
                 walk_bytes: 0,
+                began: Default::default(),
                 runs: vec![run],
             }
         });

@@ -57,6 +57,16 @@ impl Leftovers {
         }
     }
 
+    /// Takes the files of the runs with these prefixes from the list.
+    pub(super) fn take_runs(&mut self, prefixes: &[String]) -> Self {
+        let mut taken = BTreeSet::new();
+        for prefix in prefixes {
+            taken.extend(self.0.range(format!("{prefix}-")..format!("{prefix}.")).cloned());
+        }
+        self.0.retain(|name| !taken.contains(name));
+        Self(taken)
+    }
+
     /// Returns `false` at the first failure.
     pub(super) async fn delete(self, archive: Archive<'_>) -> bool {
         for batch in Vec::from_iter(self.0).chunks(REQUESTS_MAX) {

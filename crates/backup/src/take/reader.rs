@@ -3,7 +3,7 @@
 //! Invariant: no read runs while a cut is found. So each walk has ended before the cut, and no position is beyond it.
 //! Not here: the target (`store`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use super::stream::Stream;
 use super::{BackupOptions, FILE_KIB, QUEUE_MAX};
 use crate::files::manifest::ShardFiles;
 use crate::gateway::{AGAIN, Patience, ask};
-use crate::protocol::{Cut, Fed, Plan, Request};
+use crate::protocol::{Cut, Fed, Plan, Request, Unpatched};
 use crate::{Error, Event, Gateway, Report};
 
 /// Each log is read this often. Nodes keep it for ten times as long.
@@ -86,15 +86,19 @@ impl<'a> Reader<'a> {
         let mut shards = Shards::new();
         for files in earlier {
             let (id, stream) = (files.shard, Stream::after(files, self.new_run()));
-            shards.entry(id).or_default().whole = Some(stream).filter(|stream| !stream.is_long());
+            // A command that follows goes on with its cuts while it replaces an outdated stream.
+            let is_replaced = stream.is_long() || !self.options.follows && self.is_outdated(&stream);
+            shards.entry(id).or_default().whole = (!is_replaced).then_some(stream);
         }
         let limit = (!self.options.follows).then_some(self.options.patience);
         let mut patience = Patience::new(limit, self.report);
         let mut due = Instant::now();
         let mut storing: Option<oneshot::Receiver<()>> = None;
+        let mut runs = BTreeSet::new();
         loop {
             let began = Instant::now();
             self.follow(&plan, &mut shards);
+            runs = self.end_runs(&runs, &shards).await?;
             let mut outcome = self.round(&mut shards).await;
             storing.take_if(|stored| stored.try_recv() != Err(oneshot::error::TryRecvError::Empty));
             let is_ready = shards.values().all(|shard| shard.whole.is_some());
@@ -144,11 +148,35 @@ impl<'a> Reader<'a> {
         shards.retain(|id, _| plan.shards.contains(id));
         for id in &plan.shards {
             let shard = shards.entry(*id).or_default();
-            let is_long = |stream: &Stream| self.options.follows && stream.is_long();
-            if shard.walking.is_none() && shard.whole.as_ref().is_none_or(is_long) {
-                shard.walking = Some(Stream::new(*id, self.new_run()));
+            let is_replaced =
+                |stream: &Stream| self.options.follows && (stream.is_long() || self.is_outdated(stream));
+            if shard.walking.is_none() && shard.whole.as_ref().is_none_or(is_replaced) {
+                shard.walking = Some(Stream::new(*id, self.new_run(), self.options.clock.wall()));
             }
         }
+    }
+
+    fn is_outdated(&self, stream: &Stream) -> bool {
+        stream.is_outdated(self.options.keep, self.options.clock.wall())
+    }
+
+    /// Reports those of the earlier runs that have ended. Returns the present ones.
+    async fn end_runs(&self, earlier: &BTreeSet<String>, shards: &Shards) -> Result<BTreeSet<String>, Error> {
+        let mut runs = BTreeSet::new();
+        for shard in shards.values() {
+            runs.extend(
+                shard
+                    .whole
+                    .iter()
+                    .chain(&shard.walking)
+                    .filter_map(Stream::prefix),
+            );
+        }
+        let ended = Vec::from_iter(earlier.difference(&runs).cloned());
+        if !ended.is_empty() {
+            self.upload(Upload::Ended(ended)).await?;
+        }
+        Ok(runs)
     }
 
     /// The id of a new run. All ids of one command begin alike.
@@ -164,9 +192,12 @@ impl<'a> Reader<'a> {
     /// Reads each log to its end, and walks some shards, each for about [`ROUND`] at most.
     async fn round(&self, shards: &mut Shards) -> Result<(), Error> {
         let open_max = OPEN_BYTES / shards.len().max(1);
-        // A cut waits for the shards without a whole stream, so they are first.
+        // A cut waits for the shards without a whole stream, so they are first. Then comes the walk that has waited longest.
         let mut all: Vec<&mut Shard> = shards.values_mut().collect();
-        all.sort_by_key(|shard| (shard.walking.is_none(), shard.whole.is_some()));
+        all.sort_by_key(|shard| {
+            let began = shard.walking.as_ref().map(Stream::began);
+            (began.is_none(), shard.whole.is_some(), began)
+        });
         let mut reads = Vec::new();
         for (place, shard) in all.into_iter().enumerate() {
             reads.push(self.read_shard(shard, place < WALKS_MAX, open_max));
@@ -190,6 +221,16 @@ impl<'a> Reader<'a> {
         let Some(stream) = shard.walking.as_mut().filter(is_wanted) else {
             return Ok(());
         };
+        match Box::pin(self.unpatch(stream)).await {
+            Ok(true) => {}
+            Ok(false) => return Ok(()),
+            // An owner that hands its shard over takes no step, and the cuts need none.
+            Err(Error::Unavailable(_)) if shard.whole.is_some() => {
+                tokio::time::sleep(AGAIN).await;
+                return Ok(());
+            }
+            Err(error) => return Err(error),
+        }
         if !self.read(stream, may_walk, None, usize::MAX).await? {
             (shard.walking, shard.losses) = (None, shard.losses + 1);
             if shard.losses >= LOSSES_MAX && !self.options.follows {
@@ -204,6 +245,26 @@ impl<'a> Reader<'a> {
             shard.whole = shard.walking.take();
         }
         Ok(())
+    }
+
+    /// Lets the owner store the shard without patches, for a round at most. Returns whether the walk may go on.
+    async fn unpatch(&self, stream: &mut Stream) -> Result<bool, Error> {
+        let until = Instant::now() + ROUND;
+        while let Some(request) = stream.unpatch(self.cluster) {
+            if Instant::now() >= until {
+                return Ok(false);
+            }
+            let step = match ask::<Option<Unpatched>>(self.gateway, &request, &[]).await {
+                Ok((step, _)) => step,
+                // The last release does not know the request. The walk meets any other refusal, too.
+                Err(Error::Refused(_)) => None,
+                Err(error) => return Err(error),
+            };
+            let bytes = step.as_ref().map_or(0, |step| step.bytes as usize);
+            stream.add_unpatched(step);
+            self.rest(bytes).await;
+        }
+        Ok(true)
     }
 
     /// Reads on in a stream: up to an entry, or else for a round at most. Returns `false` if the stream cannot go on.

@@ -26,6 +26,8 @@ const TELL_MAX: Duration = Duration::from_secs(2);
 pub(super) enum Upload {
     /// A name and its content.
     File(String, Bytes),
+    /// The prefixes of runs that no later cut will name.
+    Ended(Vec<String>),
     /// A cut with its files. The sender is dropped when it is stored.
     Cut(Box<Cut>, Instant, Vec<ShardFiles>, oneshot::Sender<()>),
 }
@@ -95,6 +97,11 @@ impl Store<'_> {
         while let Some(upload) = uploads.next().await {
             match upload? {
                 Upload::File(_, bytes) => new_bytes += bytes.len() as u64,
+                Upload::Ended(runs) => {
+                    // `--keep` deletes only the files that a cut has named, as long as this command runs.
+                    let left = self.unnamed.lock().take_runs(&runs);
+                    Box::pin(left.delete(archive)).await;
+                }
                 Upload::Cut(mut cut, found, shards, _stored) => {
                     let last = self.newest.borrow().as_ref().map(|last| last.at);
                     cut.at = times.of(cut.at, found, last).await;

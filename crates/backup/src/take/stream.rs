@@ -1,16 +1,17 @@
 //! What a backup has of one shard: a walk over its records, mixed with the writes of its log since the walk began.
 //!
+//! Before the walk, the owner stores the shard without patches, because their bases have overwritten values.
 //! Invariant: after the end of the walk, the writes give the records of the shard at the position.
 
 use std::io;
 use std::time::Duration;
 
-use clinch_types::{ClusterId, ShardId, limit};
+use clinch_types::{ClusterId, ShardId, WallMs, limit};
 
 use super::pace::RoundTrips;
 use crate::files::data;
-use crate::files::manifest::{Run, ShardFiles};
-use crate::protocol::{Fed, Position, Read};
+use crate::files::manifest::{Began, Run, ShardFiles};
+use crate::protocol::{Fed, Position, Read, Request, Unpatched};
 
 /// A shard is walked again when its writes have twice the bytes of its walk, and so many KiB more.
 const SLACK_KIB: usize = 1024;
@@ -21,6 +22,9 @@ const RUNS_MAX: usize = 500;
 /// The writes of one shard, from the beginning of a walk on.
 pub(super) struct Stream {
     shard: ShardId,
+    began: Began,
+    /// The key at which the owner goes on to store the shard without patches. `None` afterwards.
+    patched: Option<Vec<u8>>,
     position: Option<Position>,
     /// The last key that the walk has reached. `None` after its end.
     walked: Option<Vec<u8>>,
@@ -34,9 +38,11 @@ pub(super) struct Stream {
 
 impl Stream {
     /// A stream whose walk has not begun. `run` is a new id.
-    pub(super) fn new(shard: ShardId, run: String) -> Self {
+    pub(super) fn new(shard: ShardId, run: String, now: WallMs) -> Self {
         Self {
             shard,
+            began: Began { at: now, index: 0 },
+            patched: Some(Vec::new()),
             position: None,
             walked: Some(Vec::new()),
             walk_bytes: 0,
@@ -51,7 +57,8 @@ impl Stream {
 
     /// Continues the files of an earlier command.
     pub(super) fn after(files: ShardFiles, run: String) -> Self {
-        let mut stream = Self::new(files.shard, run);
+        let mut stream = Self::new(files.shard, run, files.began.at);
+        (stream.began, stream.patched) = (files.began, None);
         stream.runs.splice(0..0, files.runs);
         (stream.position, stream.walked, stream.walk_bytes) = (Some(files.position), None, files.walk_bytes);
         stream
@@ -65,6 +72,10 @@ impl Stream {
     /// The last entry whose writes the stream has. `None` before the walk begins.
     pub(super) fn index(&self) -> Option<u64> {
         self.position.map(|position| position.index)
+    }
+
+    pub(super) fn began(&self) -> WallMs {
+        self.began.at
     }
 
     pub(super) fn open_bytes(&self) -> usize {
@@ -81,6 +92,42 @@ impl Stream {
         self.write_bytes() > 2 * self.walk_bytes + 1024 * limit!("backup.slack_kib", SLACK_KIB) as u64
             || files > FILES_MAX + self.walk_bytes / (1024 * super::FILE_KIB as u64)
             || self.runs.len() > RUNS_MAX
+    }
+
+    /// Whether the files may have erased data, and the walk is older than `keep`. A clock that was far ahead delays nothing.
+    pub(super) fn is_outdated(&self, keep: Option<Duration>, now: WallMs) -> bool {
+        let age = Duration::from_millis(now.0.abs_diff(self.began.at.0));
+        keep.is_some_and(|keep| age > keep) && self.index() > Some(self.began.index)
+    }
+
+    /// What the names of the files of this command begin with.
+    pub(super) fn prefix(&self) -> Option<String> {
+        self.runs.last().map(|run| run.prefix(self.shard))
+    }
+
+    /// The request for the next step before the walk, if there is one.
+    pub(super) fn unpatch(&self, cluster: ClusterId) -> Option<Request> {
+        Some(Request::Unpatch {
+            cluster,
+            shard: self.shard,
+            from: self.patched.clone()?,
+        })
+    }
+
+    /// Adds the answer to that request. `None` if the shard keeps its patches.
+    pub(super) fn add_unpatched(&mut self, step: Option<Unpatched>) {
+        let is_first = self.patched.take().is_some_and(|from| from.is_empty());
+        let Some(step) = step else {
+            self.began.index = 0;
+            return;
+        };
+        if is_first {
+            self.began.index = step.before;
+        }
+        self.patched = step.next;
+        // A follower that is behind still has the patches.
+        let (index, digest) = (step.after, None);
+        self.position = self.patched.is_none().then_some(Position { index, digest });
     }
 
     /// The request for the next writes, and for about so many bytes of records.
@@ -128,7 +175,36 @@ impl Stream {
                 .filter(|_| self.is_whole() && self.open.is_empty())?,
             last_record,
             walk_bytes: self.walk_bytes,
+            began: self.began,
             runs: self.runs.iter().filter(|run| run.files > 0).cloned().collect(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_walk_is_outdated_when_it_is_older_than_keep_and_its_shard_has_changed() {
+        let keep = Some(Duration::from_secs(5));
+        for (unpatched_at, index, now, is_outdated) in [
+            (Some(7), 8, 15_001, true),
+            (Some(7), 8, 15_000, false),
+            (Some(7), 7, 99_000, false),
+            (Some(7), 8, 1, true),
+            (None, 7, 15_001, true),
+        ] {
+            let mut stream = Stream::new(ShardId(0), String::new(), WallMs(10_000));
+            stream.add_unpatched(unpatched_at.map(|before| Unpatched {
+                next: None,
+                bytes: 0,
+                before,
+                after: index,
+            }));
+            stream.position = Some(Position { index, digest: None });
+            assert_eq!(stream.is_outdated(keep, WallMs(now)), is_outdated);
+            assert!(!stream.is_outdated(None, WallMs(now)));
+        }
     }
 }

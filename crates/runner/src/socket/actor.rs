@@ -31,6 +31,8 @@ pub(super) enum Work {
     Sqlite(Option<u32>, SqliteRequest, SqliteOp, Share),
     Sql(u32, SqliteRequest, SqlOp, Share),
     Output(TunnelId, Output, Share),
+    /// Deletes the dictionary, for a backup. The sender gets whether that is done.
+    DeleteDictionary(oneshot::Sender<bool>),
     /// The actor leaves if [`Socket::leaving`] includes it. The sender is dropped afterwards.
     Leave(oneshot::Sender<()>),
     /// The actor leaves if it has no long request, and unless `with_clients`, no client at all. The sender is dropped afterwards.
@@ -93,7 +95,11 @@ impl Actor {
                 Work::Event(..) | Work::Kv(..) | Work::Sqlite(..) | Work::Sql(..) => {
                     Box::pin(self.adopt(work.generation())).await
                 }
-                Work::Up(..) | Work::Output(..) | Work::Leave(_) | Work::Spread { .. } => None,
+                Work::Up(..)
+                | Work::Output(..)
+                | Work::DeleteDictionary(_)
+                | Work::Leave(_)
+                | Work::Spread { .. } => None,
             };
             match begun {
                 Some((claimed, beginning)) => {
@@ -219,6 +225,7 @@ impl Actor {
             Work::Event(_, _, Event::Stopped { .. }, _)
             | Work::Up(..)
             | Work::Output(..)
+            | Work::DeleteDictionary(_)
             | Work::Leave(_)
             | Work::Spread { .. } => return,
             Work::Event(generation, ..) => stop(generation),

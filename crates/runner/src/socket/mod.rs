@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use clinch_types::ActorId;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::actor::Inbox;
@@ -82,6 +82,16 @@ impl Sockets {
             downlink.send(Down::Retry);
         }
         inbox
+    }
+
+    /// Lets an actor's generation on this socket delete its dictionary. The result says whether it has, or is dropped.
+    pub(crate) fn delete_dictionary(&self, socket: SocketId, actor: ActorId) -> oneshot::Receiver<bool> {
+        let (done, is_done) = oneshot::channel();
+        let socket = self.0.lock().get(&socket).cloned();
+        if let Some(socket) = socket {
+            socket.give(actor, false, Work::DeleteDictionary(done));
+        }
+        is_done
     }
 
     /// Moves the actors of these runners away. Returns whether there was such a runner.

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use clinch_types::{WallMs, planted};
-use tokio::sync::{SetOnce, mpsc};
+use tokio::sync::{SetOnce, mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::Socket;
@@ -40,6 +40,8 @@ pub(super) enum Step {
     SetAlarm(Option<WallMs>, Share),
     /// A gateway may be about to read the token of RivetKit's inspector.
     StoreToken,
+    /// The sender gets whether that is done.
+    DeleteDictionary(oneshot::Sender<bool>),
     /// Ends the generation if it was replaced.
     Confirm,
 }
@@ -83,6 +85,11 @@ impl Queue<'_> {
                 }
                 Step::Kv(request, op, _share) => Box::pin(self.kv(request, op)).await,
                 Step::Confirm => Box::pin(self.release(Vec::new())).await,
+                Step::DeleteDictionary(done) => {
+                    let deleted = attempt(self.failure, Box::pin(self.sqlite.delete_dictionary())).await;
+                    // An error means that the backup no longer waits.
+                    let _gone = done.send(deleted.unwrap_or(false));
+                }
                 Step::StoreToken => {
                     self.defers_token = false;
                     Box::pin(self.store_token()).await;

@@ -23,6 +23,7 @@ mod snapshot;
 mod sqlite;
 mod stored_database;
 mod supervisor;
+mod unpatching;
 mod upgrade;
 
 pub(crate) use self::actor::{INSPECTOR_TOKEN, READ, WRITE, answer, request};
@@ -33,6 +34,7 @@ pub(crate) use self::record::{Fence, Hibernating, Outcome, Place, Record, Socket
 pub(crate) use self::snapshot::Snapshot;
 pub(crate) use self::sqlite::Sqlite;
 pub use self::stored_database::HostedDatabase;
+pub(crate) use self::unpatching::UNPATCHER;
 pub(crate) use self::upgrade::{OldData, STATE as OLD_STATE};
 
 /// The group of the errors of storage actors.

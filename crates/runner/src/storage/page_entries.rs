@@ -26,16 +26,15 @@ impl PageEntries {
         Numbered::Page.has(key).then(|| Self(number_of(key)))
     }
 
-    /// The page as it was given to the storage actor. `get` reads an entry.
+    /// The page as it was given to the storage actor. `get` reads an entry. The patch is read first, so the page may be stored whole
+    /// in between.
     pub(super) fn read(
         self,
         get: impl Fn(&[u8]) -> Result<Option<Bytes>, Error>,
     ) -> Result<Option<Bytes>, Error> {
+        let patch = get(&Numbered::Patch.key(self.0))?.filter(|_| !planted!("runner-patch-not-read"));
         match get(&Numbered::Page.key(self.0))? {
-            Some(base) if base.first() == Some(&BASE) => {
-                let patch = get(&Numbered::Patch.key(self.0))?.filter(|_| !planted!("runner-patch-not-read"));
-                Ok(Some(joined(&base, patch.as_deref()).into()))
-            }
+            Some(base) if base.first() == Some(&BASE) => Ok(Some(joined(&base, patch.as_deref()).into())),
             stored => Ok(stored),
         }
     }
@@ -71,6 +70,12 @@ impl PageEntries {
 /// A base as a packed page. `None` for any other form.
 fn packed(stored: &[u8]) -> Option<Vec<u8>> {
     Some([&[PACKED], stored.strip_prefix(&[BASE])?].concat())
+}
+
+/// The base that needs no patch. `None` if the patch does not fit.
+pub(super) fn rebased(base: &[u8], patch: &[u8]) -> Option<Vec<u8>> {
+    let page = patching::join(&packed(base)?, patch)?;
+    Some([&[BASE], page.strip_prefix(&[PACKED])?].concat())
 }
 
 /// The page for its entries. A base whose patch does not fit stays a base, which no reader takes for a page.

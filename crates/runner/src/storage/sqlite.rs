@@ -90,6 +90,17 @@ impl Sqlite {
         Ok(())
     }
 
+    /// Deletes the dictionary, unless a commit is being staged, whose pages may need it. Returns whether it has.
+    pub(crate) async fn delete_dictionary(&mut self) -> Result<bool, StoreError> {
+        if self.stage.is_some() {
+            return Ok(false);
+        }
+        // A commit that was given up may have left the dictionary open.
+        self.patches.end_commit();
+        self.tidy().await?;
+        self.patches.delete_dictionary().await.map(|()| true)
+    }
+
     pub(crate) async fn run(&mut self, op: SqliteOp) -> Result<SqliteAnswer, StoreError> {
         if matches!(op, SqliteOp::Commit { .. } | SqliteOp::StageBegin { .. }) {
             self.stage = None;

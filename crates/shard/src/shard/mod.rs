@@ -32,6 +32,7 @@ mod state;
 mod status;
 mod ticking;
 mod turns;
+pub(crate) mod unpatching;
 pub(crate) mod wind_down;
 mod write_back;
 

@@ -43,12 +43,13 @@ impl PageRecords {
     }
 
     /// The packed page. It is empty, and so cannot be unpacked, if the patch does not fit the base. A reader beside the owner also gets
-    /// that if a turn is applied between its reads.
+    /// that if a turn is applied between its reads. The patch is read first, so the page may be stored whole in between.
     pub(crate) fn read(self, store: &Provisional) -> io::Result<Option<Bytes>> {
+        let patch = store.get(&self.patch_key())?;
         let Some(base) = store.get(&self.base_key())? else {
             return Ok(None);
         };
-        Ok(Some(match store.get(&self.patch_key())? {
+        Ok(Some(match patch {
             Some(patch) => join(&base, &patch).unwrap_or_default().into(),
             None => base,
         }))

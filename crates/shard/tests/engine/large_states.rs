@@ -10,6 +10,8 @@ use clinch_storage::Write;
 use clinch_types::{RegionId, hash_128};
 use serde::{Deserialize, Serialize};
 
+use crate::unpatching::{is_stored, unpatch};
+
 #[derive(Event)]
 struct Typing;
 
@@ -144,7 +146,8 @@ async fn large_states_from_before_layout_6_get_patches_and_shrink_again() {
 }
 
 /// Makes random edits, several to a batch, between failing turns, sleep and changes of the owner. Returns whether every read was right.
-async fn edits_read_back(name: &str) -> bool {
+/// With `unpatches`, the shard is also stored without patches, beside the edits and after them.
+async fn edits_read_back(name: &str, unpatches: bool) -> bool {
     let engine = Engine::start(registry());
     let actor = engine.raw(name, "a");
     let mut lines = Vec::new();
@@ -159,7 +162,14 @@ async fn edits_read_back(name: &str) -> bool {
             }
             actor.action::<()>("edit", (change, turn, then)).into_future()
         });
-        futures_util::future::join_all(edits.collect::<Vec<_>>()).await;
+        let edits = futures_util::future::join_all(edits.collect::<Vec<_>>());
+        let unpatch_at = async |rest: u64| {
+            if unpatches && turn % 7 == rest {
+                unpatch(&engine).await;
+            }
+        };
+        futures_util::future::join(edits, unpatch_at(0)).await;
+        unpatch_at(3).await;
         match turn % 45 {
             0 => engine.restart(registry()).await,
             // Longer than an actor keeps its sealed state.
@@ -191,9 +201,31 @@ async fn a_move_keeps_the_state() -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn large_states_read_back_after_any_edits_and_after_a_move() {
-    assert!(edits_read_back("text").await);
-    assert!(edits_read_back("draft").await);
+    for unpatches in [false, true] {
+        assert!(edits_read_back("text", unpatches).await);
+        assert!(edits_read_back("draft", unpatches).await);
+    }
     assert!(a_move_keeps_the_state().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_states_keep_no_removed_line_after_unpatching() {
+    for is_asleep in [false, true] {
+        let (engine, mut lines) = (Engine::start(registry()), Vec::new());
+        let text = engine.get::<Text>("a");
+        edit(&mut lines, (0, 0, 200), 0);
+        text.edit((0, 0, 200), 0, String::new()).await.unwrap();
+        let removed = lines.remove(5);
+        text.edit((5, 1, 0), 1, String::new()).await.unwrap();
+        if is_asleep {
+            engine.restart(registry()).await;
+        }
+        assert!(is_stored(&engine, &removed));
+        unpatch(&engine).await;
+        assert!(!is_stored(&engine, &removed));
+        engine.restart(registry()).await;
+        assert_eq!(text.lines().await.unwrap(), lines);
+    }
 }
 
 #[cfg(all(feature = "planted", debug_assertions))]
@@ -201,9 +233,9 @@ async fn large_states_read_back_after_any_edits_and_after_a_move() {
 async fn large_states_with_a_planted_bug_do_not_read_back() {
     use clinch_types::probe::plant;
     plant(Some("patch-against-unwritten-state"));
-    assert!(!edits_read_back("draft").await);
+    assert!(!edits_read_back("draft", false).await);
     plant(Some("base-keeps-patches"));
-    assert!(!edits_read_back("text").await);
+    assert!(!edits_read_back("text", false).await);
     plant(Some("move-without-patches"));
     assert!(!a_move_keeps_the_state().await);
 }

@@ -38,6 +38,7 @@ mod sql;
 mod stored_pages;
 mod troubles;
 mod unknown_fields;
+mod unpatching;
 mod unreadable_states;
 mod waits;
 mod websockets;

@@ -22,10 +22,12 @@ struct Unrecorded(Http);
 
 impl Gateway for Unrecorded {
     fn post(&self, path: &'static str, message: Bytes) -> BoxFuture<'_, Result<Bytes, Error>> {
-        if !matches!(protocol::decode(message.clone()), Ok((Request::Stored(..), _))) {
-            return self.0.post(path, message);
-        }
-        let done = protocol::encode(&Ok::<(), Problem>(()), &[]);
+        let done = match protocol::decode(message.clone()) {
+            Ok((Request::Stored(..), _)) => protocol::encode(&Ok::<(), Problem>(()), &[]),
+            // The files are not kept, so the shards may keep their patches.
+            Ok((Request::Unpatch { .. }, _)) => protocol::encode(&Ok::<Option<()>, Problem>(None), &[]),
+            _ => return self.0.post(path, message),
+        };
         Box::pin(async { done.map_err(|error| Error::Refused(error.to_string())) })
     }
 }

@@ -85,6 +85,12 @@ pub(crate) enum ShardMsg {
     Pause(Pause),
     /// End the pause with this id. `held` gets the term of the owner if it has paused all the time.
     Continue { id: u128, held: oneshot::Sender<Epoch> },
+    /// Store the next patched records whole, for a backup. `done` is dropped if that is not possible now.
+    Unpatch {
+        from: Vec<u8>,
+        may_wait: bool,
+        done: Stored,
+    },
     /// The wait is over: the new shard of a split has its slots, a restore is complete, or older data are raised.
     MayServe,
     /// Store the next records of a copy of another region. `done` is dropped if that is not possible now.

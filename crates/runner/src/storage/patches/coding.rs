@@ -14,7 +14,7 @@ const BLOCK: usize = 32;
 const PLACES_MAX: usize = 1 << 18;
 const PLACES_FOR_PAGE: usize = 16 * PAGE / BLOCK;
 
-pub(super) fn is_patch(stored: &[u8]) -> bool {
+pub(in crate::storage) fn is_patch(stored: &[u8]) -> bool {
     stored.first() == Some(&FORMAT)
 }
 

@@ -16,6 +16,7 @@ use clinch_actor::database::{PAGE, pack, unpack};
 use clinch_types::{codec, limit};
 
 use self::coding::Dictionary;
+pub(super) use self::coding::is_patch;
 use super::client::{Store, StoreError};
 use super::eraser::{Eraser, Leftovers};
 use super::keys::{DICTIONARY_HEAD, Numbered, number_of};
@@ -36,13 +37,13 @@ const PLAIN_MAX: usize = 1024;
 
 /// The record that describes the dictionary. It is on disk: never change it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
-struct Head {
+pub(super) struct Head {
     /// The number of its pages.
     pages: u32,
     /// The most pages of large values in one commit since it was begun.
     largest: u32,
     /// The pages of the database that may be patches.
-    patched: BTreeSet<u32>,
+    pub(super) patched: BTreeSet<u32>,
 }
 
 /// The dictionary during one commit. In between it takes no memory.
@@ -256,11 +257,16 @@ impl Patches {
         }
     }
 
+    /// Deletes the dictionary between two commits.
+    pub(super) async fn delete_dictionary(&self) -> Result<(), StoreError> {
+        self.delete(self.head().await?).await
+    }
+
     /// Replaces all patches by their pages, and deletes the dictionary.
     async fn delete(&self, head: Head) -> Result<(), StoreError> {
         for numbers in Vec::from_iter(head.patched).chunks(PUT_PAGES) {
             let mut stored = self.get(Numbered::Page, numbers.to_vec()).await?;
-            stored.retain(|_, page| coding::is_patch(page));
+            stored.retain(|_, page| is_patch(page));
             let pages = self.unpack(stored).await?;
             let pairs = Vec::from_iter(
                 pages

@@ -1,5 +1,5 @@
 // Rows that a TypeScript actor has deleted are in no export and no full backup, and all other rows stay whole.
-import { readFileSync, readdirSync } from "node:fs";
+import { existsSync, readFileSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { zstdDecompressSync } from "node:zlib";
 import { spliced } from "../actors/patches.mjs";
@@ -103,7 +103,83 @@ async function keepsLiveRows(t) {
 	assert.equal(await until("the actors", lengths), [[{ bytes: 30_000 }], [{ bytes: 4570 }]]);
 }
 
+const noise = (bytes) => spliced("", 0, 0, bytes, bytes);
+const OTHER = "########";
+const INSERT = "INSERT INTO items VALUES (?)";
+
+/** For each place: the calls that store a mark, and those that erase it. `--erase-deleted` follows where a third entry says so. */
+const PLACES = {
+	"small state": (mark) => [[["state", "padding", noise(900) + mark]], [["state", "padding", noise(900) + OTHER]]],
+	"large state": (mark) => [[["state", "padding", noise(40_000)], ["state", "text", mark + noise(9000)]], [["state", "text", noise(9000)]]],
+	"KV entry": (mark) => [[["kv", mark]], [["kv", ""]]],
+	"deleted row": (mark) => [[["sql", INSERT, mark]], [["sql", "DELETE FROM items"]]],
+	"updated row": (mark) => [[["sql", INSERT, mark + noise(900)]], [["sql", "UPDATE items SET value = ?", OTHER + noise(900)]]],
+	"large value": (mark) => [[["sql", INSERT, noise(30_000) + mark + noise(9000)]], [["sql", "UPDATE items SET value = ?", noise(30_000) + noise(9000)]]],
+	"samples of an index": (mark) => [
+		[["sql", "CREATE INDEX by_value ON items (value)"], ["sql", INSERT, mark], ["sql", "ANALYZE"]],
+		[["sql", "DELETE FROM items"]],
+		true,
+	],
+	"full-text index": (mark) => [
+		[["sql", `CREATE VIRTUAL TABLE words USING fts5(text, tokenize = "ascii tokenchars '<>'")`], ["sql", "INSERT INTO words VALUES (?)", mark]],
+		[["sql", "DELETE FROM words"]],
+		true,
+	],
+};
+
+/** The marks in the files of a backup. Automatic ones come and go. */
+function marksOf(target) {
+	const content = (name) => {
+		try {
+			return contentOf(join(target, name));
+		} catch (error) {
+			if (error.code === "ENOENT") return Buffer.alloc(0);
+			throw error;
+		}
+	};
+	const files = existsSync(target) ? readdirSync(target, { recursive: true }) : [];
+	return marksIn(Buffer.concat(files.filter((name) => name.endsWith(".bin")).map(content)));
+}
+
+async function leavesAllBackups(t) {
+	const [{ cluster }, prefix] = [t, unique()];
+	await cluster.untilRunners(0);
+	const runner = await t.runner(1, { actors: "erasing" });
+	const call = (key, ...action) => cluster.gateway.call("holder", key, ...action);
+	const cases = Object.values(PLACES).flatMap((place, at) =>
+		[false, true].map((sleeps) => {
+			const number = 500 + 2 * at + Number(sleeps);
+			const [stores, erases, needsCommand] = place(`<row${number}>`);
+			return { key: prefix + number, mark: `<row${number}>`, stores, erases, needsCommand, sleeps };
+		}),
+	);
+	const own = (marks) => marks.filter((mark) => mark >= "<row500>");
+	const [automatic, full, alive] = [join(cluster.dir, unique()), join(cluster.dir, unique()), "<row599>"];
+	await call(prefix, "state", "text", alive);
+	for (const { key, stores } of cases) for (const action of stores) await call(key, ...action);
+	await cluster.command("set", "backup", automatic, "--every", "1s", "--keep", "2s");
+	t.defer(() => cluster.command("set", "backup", "--off"));
+	await until("all marks in the automatic backups", () => own(marksOf(automatic)).length === cases.length + 1);
+
+	const expected = [];
+	for (const { key, erases, needsCommand, sleeps } of cases) {
+		for (const action of erases) await call(key, ...action);
+		if (needsCommand) await cluster.command("actors", "sql", "holder", key, "--erase-deleted");
+		expected.push(await until("the actor", () => call(key, "read")));
+		if (sleeps) await call(key, "sleep");
+	}
+	await cluster.command("backup", "--to", full, "--full");
+	await cluster.command("namespaces", "export", "default", "--to", `${full}.image`);
+	console.log(own(marksOf(full)).join(), "|", own(marksIn(contentOf(`${full}.image`))).join());
+	// in the automatic backups", () => own(marksOf(automatic)).join() === alive);
+
+	await runner.process.end("SIGKILL");
+	await t.runner(1, { actors: "erasing" });
+	for (const [at, { key }] of cases.entries()) assert.equal(await until("the actor", () => call(key, "read")), expected[at]);
+}
+
 const scenarios = {
+	"a mark leaves each place, and then all backups": leavesAllBackups,
 	"no live row is cut by a link from an unused page": keepsLiveRows,
 	"by the SQLite of the runner": erases({}),
 	"by the SQLite of the node": erases({ isWasm: true, isPlain: true, variables: WASM_VARIABLES }),

@@ -119,6 +119,17 @@ impl Patched {
         (self.patches.len, self.patches.crc) = (state.len() as u32, crc32c::crc32c(state));
     }
 
+    /// Whether the base differs from the state that was last written.
+    pub(crate) fn has_patches(&self) -> bool {
+        self.patches.sealed > 0 || !self.patches.open.is_empty()
+    }
+
+    /// As [`Patched::write`], always as a new base.
+    pub(crate) fn write_whole(&mut self, commit: &mut Commit, id: ActorId, state: &Bytes) {
+        self.write_base(commit, id, state);
+        (self.patches.len, self.patches.crc) = (state.len() as u32, crc32c::crc32c(state));
+    }
+
     fn write_base(&mut self, commit: &mut Commit, id: ActorId, state: &Bytes) {
         commit.put_once(keys::state_part(id, 0), state.clone());
         if !planted!("base-keeps-patches") {

@@ -5,6 +5,7 @@ use clinch_storage::Write;
 use clinch_types::{Key, RegionId};
 
 use super::*;
+use crate::unpatching::{is_stored, unpatch};
 
 /// Adds rows in a random order of their index, one in each turn.
 async fn insert(base: &BaseHandle, rows: std::ops::Range<u64>) {
@@ -58,6 +59,28 @@ async fn sql_insert_logs_little() {
     insert(&base, 500..502).await;
     engine.restart(registry()).await;
     assert_sound(&base).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn sql_overwritten_value_is_in_no_record_after_unpatching() {
+    for is_asleep in [false, true] {
+        let (engine, base) = start();
+        let row = "INSERT INTO t (a, b) VALUES (7, 'FIRST-9999')";
+        write(&base, &[row, &fill(2)]).await;
+        write(&base, &["UPDATE t SET b = 'other+3333' WHERE a = 7"]).await;
+        if is_asleep {
+            engine.restart(registry()).await;
+        }
+        assert!(is_stored(&engine, "FIRST-9999"));
+        unpatch(&engine).await;
+        assert!(!is_stored(&engine, "FIRST-9999") && count(&engine) == 0);
+        engine.restart(registry()).await;
+        assert_eq!(
+            value(&base, "SELECT b FROM t WHERE a = 7").await,
+            "other+3333".into()
+        );
+        assert_sound(&base).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

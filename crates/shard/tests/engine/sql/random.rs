@@ -8,6 +8,7 @@ use clinch_seams::NodeRng;
 use rusqlite::types::ValueRef;
 
 use super::*;
+use crate::unpatching::unpatch;
 
 fn below(rng: &NodeRng, end: u64) -> u64 {
     (rng.u128() % u128::from(end)) as u64
@@ -84,6 +85,11 @@ async fn split(old: &Engine, base: &BaseHandle) -> Engine {
 }
 
 pub(super) async fn compare(seed: u64) {
+    compare_with(seed, false).await;
+}
+
+/// With `unpatches`, the shard is stored without patches beside some turns.
+async fn compare_with(seed: u64, unpatches: bool) {
     let (rng, plain) = (
         NodeRng::new(Some(seed)),
         rusqlite::Connection::open_in_memory().unwrap(),
@@ -104,7 +110,12 @@ pub(super) async fn compare(seed: u64) {
             .execute_batch(if end == End::Well { "COMMIT" } else { "ROLLBACK" })
             .unwrap();
 
-        let found = base.run(statements.clone(), end).await;
+        let beside = async {
+            if unpatches && end == End::Well && turn % 3 == 0 {
+                unpatch(&engine).await;
+            }
+        };
+        let (found, ()) = tokio::join!(async { base.run(statements.clone(), end).await }, beside);
         let found = found
             .ok()
             .map(|all| all.into_iter().map(Rows::ok).collect::<Vec<_>>());
@@ -138,4 +149,5 @@ async fn sql_random_statements_give_the_rows_of_plain_sqlite() {
     for seed in (first..).take(seeds) {
         compare(seed).await;
     }
+    compare_with(first, true).await;
 }

@@ -15,9 +15,10 @@ use std::time::Duration;
 
 use bincode::Encode;
 use bytes::Bytes;
-use clinch_backup::protocol::{self, Fed, Plan, Problem, Read, Request};
+use clinch_backup::protocol::{self, Fed, Plan, Problem, Read, Request, Unpatched};
 use clinch_membership::{ClusterState, Command, Fact};
-use clinch_types::{ActorError, ClusterId, NodeId, RegionId, ShardId, WallMs, code, group};
+use clinch_types::{ActorError, ActorId, ClusterId, NodeId, RegionId, ShardId, WallMs, code, group};
+use tokio::time::Instant;
 
 pub(super) use self::restore::{restore_seen, resume};
 use super::{NodeBackend, invalid};
@@ -25,6 +26,8 @@ use crate::replicas::backup::Ask;
 
 /// How long a replica may take to begin its answer. The next one is asked then.
 const READ_MAX: Duration = Duration::from_secs(4);
+/// For how long a step is repeated for an actor that is stopping, or in a large commit. Then it keeps its dictionary.
+const DICTIONARY_WAIT: Duration = Duration::from_secs(1);
 /// Timeout of a change of the cluster state. The command repeats it.
 const CHANGE_MAX: Duration = Duration::from_secs(5);
 
@@ -62,6 +65,9 @@ pub(super) async fn answer(node: &NodeBackend, path: String, message: Bytes) -> 
             Ok((fed, rows)) => reply(Ok(fed), &rows),
             Err(problem) => reply(Err::<(), _>(problem), &[]),
         },
+        Request::Unpatch { cluster, shard, from } => {
+            reply(Box::pin(unpatch(node, cluster, shard, from)).await, &[])
+        }
         Request::Cut { without } => reply(cut::find(node, &without).await, &[]),
         Request::HasThreeClocks => reply(Ok(node.health.has_three_clocks()), &[]),
         Request::Stored(cluster, at) => reply(note_stored(node, cluster, at).await, &[]),
@@ -192,6 +198,52 @@ async fn read(node: &NodeBackend, read: Read) -> Answer<(Option<Fed>, Bytes)> {
         return Ok((None, Bytes::new()));
     }
     let (problems, advice) = (problems.join("; "), advice(&state, shard));
+    Err(later(format!(
+        "shard {shard} cannot be read ({problems}). {advice}"
+    )))
+}
+
+async fn unpatch(
+    node: &NodeBackend,
+    cluster: ClusterId,
+    shard: ShardId,
+    from: Vec<u8>,
+) -> Answer<Option<Unpatched>> {
+    let state = state_of(node, cluster)?;
+    if !state.layouts.is_newest() {
+        return Ok(None);
+    }
+    let (ask, began) = (Ask::Unpatch(shard, from), Instant::now());
+    loop {
+        let (step, running) = unpatch_at_owner(node, &state, shard, &ask).await?;
+        let is_done = match running {
+            Some(actor) => Box::pin(node.runners.delete_dictionary(actor, READ_MAX)).await,
+            None => true,
+        };
+        if is_done || began.elapsed() >= DICTIONARY_WAIT {
+            return Ok(Some(step));
+        }
+        tokio::time::sleep(DICTIONARY_WAIT / 10).await;
+    }
+}
+
+/// Tries the replicas, of which only the owner takes the step.
+async fn unpatch_at_owner(
+    node: &NodeBackend,
+    state: &ClusterState,
+    shard: ShardId,
+    ask: &Ask,
+) -> Answer<(Unpatched, Option<ActorId>)> {
+    let (mut nodes, owner) = (replicas(node, state, shard), owner(node, state, shard));
+    nodes.sort_by_key(|id| (is_silent(node, state, *id), Some(*id) != owner));
+    let mut problems = Vec::new();
+    for id in nodes {
+        match node.backups.ask(id, (ask, &[]), READ_MAX).await {
+            Ok((answer, _)) => return Ok(answer),
+            Err(error) => problems.push(format!("{error:#}")),
+        }
+    }
+    let (problems, advice) = (problems.join("; "), advice(state, shard));
     Err(later(format!(
         "shard {shard} cannot be read ({problems}). {advice}"
     )))

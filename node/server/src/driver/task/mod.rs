@@ -554,6 +554,11 @@ impl ShardTask {
                 }
             }
             ShardMsg::Continue { id, held } => self.pauses.finish(id, held),
+            ShardMsg::Unpatch { from, may_wait, done } => {
+                if let Some(owner) = self.free_owner() {
+                    clinch_shard::Unpatching(owner).step((from, may_wait), done);
+                }
+            }
             ShardMsg::MayServe => {
                 self.must_wait = false;
                 self.recovered();

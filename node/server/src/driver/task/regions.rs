@@ -27,7 +27,7 @@ impl ShardTask {
     }
 
     /// The owner, unless it is about to give actors or the shard away.
-    fn free_owner(&mut self) -> Option<&mut Shard> {
+    pub(super) fn free_owner(&mut self) -> Option<&mut Shard> {
         let is_free = self.hand_over.is_none() && self.giving.is_none();
         match &mut self.role {
             Role::Owner { owner, .. } if is_free => Some(owner),

@@ -7,6 +7,7 @@
 mod feed;
 mod fill;
 mod pausing;
+mod unpatching;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -47,6 +48,8 @@ pub(crate) enum Ask {
     Continue { id: u128 },
     /// Writes for a shard that the node leads → `Filled`.
     Fill(Fill),
+    /// The step that begins at this key, in a shard that the node owns → `(Unpatched, Option<ActorId>)`.
+    Unpatch(ShardId, Vec<u8>),
 }
 
 /// The replicas of this node, for backups and restores.
@@ -150,6 +153,7 @@ impl Backups {
                 }
                 (Ask::Pause { id, within }, _) => reply(pausing::pause(self, id, within).await, &[]),
                 (Ask::Continue { id }, _) => reply(pausing::finish(self, id).await, &[]),
+                (Ask::Unpatch(shard, from), _) => reply(unpatching::step(self, shard, from).await?, &[]),
                 (Ask::Fill(head), rows) => reply(fill::fill(self, &head, &rows).await?, &[]),
             }
         };
