@@ -4,6 +4,7 @@
 //! the actors directly, through the gateway at `http://localhost:PORT/api/actors`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Path, State};
@@ -56,7 +57,12 @@ async fn show(State(cluster): State<Cluster>, Path(customer): Path<String>) -> R
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    let node = Registry::new().actor::<Cart>().start_local().await?;
+    let dir = tempfile::tempdir()?;
+    let mut config = NodeConfig::embedded(dir.path())?;
+    // Only for this toy: whoever reaches the server may do everything. An application sets `config.tokens` instead.
+    config.insecure = true;
+    let node = Registry::new().actor::<Cart>().node(config).start().await?;
+    node.ready(Duration::from_secs(60)).await?;
     let app = Router::new()
         .route("/carts/{customer}", get(show))
         .route("/carts/{customer}/items/{item}", post(add))

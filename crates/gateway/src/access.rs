@@ -13,6 +13,7 @@ use http::HeaderMap;
 
 use crate::backend::Scope;
 use crate::call::{actor_token, bearer};
+use crate::http::cookies;
 use crate::http::cors::{self, Page};
 use crate::http::error::HttpError;
 use crate::routes::parameters::Parameters;
@@ -90,6 +91,27 @@ impl Access {
     }
 }
 
+/// Whether the gateway has no tokens. Asks for the metrics, because a node shows them before it knows enough to allow anything else.
+fn is_open(gateway: &Gateway) -> bool {
+    gateway.backend.authorize_metrics(None).is_ok()
+}
+
+/// The first check of every request. Without tokens, it must be from the audience of the gateway. A foreign page loses its cookies.
+pub(crate) fn screen(gateway: &Gateway, request: &mut Request, allowed: &[String]) -> Result<(), HttpError> {
+    if let Some(reason) = gateway.audience.refusal(request, allowed)
+        && is_open(gateway)
+    {
+        // A browser does not show the response to the page.
+        gateway
+            .first_stranger
+            .call_once(|| tracing::warn!(reason, "a request was refused"));
+        return Err(HttpError::new(group::AUTH, code::FORBIDDEN, reason));
+    }
+    let has_tls = gateway.config.cert.is_some();
+    cookies::drop_foreign(request.headers_mut(), allowed, has_tls, || is_open(gateway));
+    Ok(())
+}
+
 /// The runners of a node that has started.
 pub(crate) fn runners(gateway: &Gateway) -> Result<&Arc<Runners>, HttpError> {
     gateway
@@ -122,10 +144,9 @@ pub(crate) fn by_hand_over_socket(gateway: &Gateway, headers: &HeaderMap) -> Res
 
 /// Refuses pages that are at least so far away, if the gateway has no tokens. With tokens, a page can do only what its token allows.
 fn refuse_pages_from(nearest: Page, gateway: &Gateway, headers: &HeaderMap) -> Result<(), HttpError> {
-    let is_open = || gateway.backend.authorize(None, Scope::Admin, None).is_ok();
     let reloaded = gateway.backend.allowed_origins();
     let allowed = reloaded.as_deref().unwrap_or(&gateway.config.allowed_origins);
-    if cors::page(headers, allowed) < nearest || !is_open() {
+    if cors::page(headers, allowed) < nearest || !is_open(gateway) {
         return Ok(());
     }
     let message = "this gateway has no tokens, so a page of another origin may not administer it: add the origin of the page to \

@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 pub struct GatewayConfig {
     /// Base URL to which clients send all requests after their first. Default: none, clients keep their endpoint.
     pub client_endpoint: Option<String>,
-    /// Origins whose pages may use the gateway, such as `https://app.example`. Requests of pages from other origins are
-    /// refused. Default: empty, which allows all. A gateway without tokens then lets any page that is open in a browser on its
-    /// machine call actors. Only listed origins may administer such a gateway.
+    /// Origins whose pages may use the gateway, also with their users' cookies, such as `https://app.example`. Requests of pages from
+    /// other origins are refused, unless the list has `*`. Default: empty. Any page may then use a token, but gets no cookies through;
+    /// a gateway without tokens serves only pages on localhost.
     pub allowed_origins: Vec<String>,
     /// Timeout of a call, including all retries inside the cluster. Default: 75,000. That is above the 60 s that an
     /// action may run, so that the caller gets the reply of the actor and not a timeout of the gateway.

@@ -1,7 +1,7 @@
 //! From a request to the handler that answers it. The address of an actor (`http::address`) is tried first, so that calls
 //! pay nothing for the table of routes, which has all other paths.
 //!
-//! Invariant: every response has its CORS headers and the id of its request, errors included.
+//! Invariant: every response has the id of its request, and its CORS headers if its page is served, errors included.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -25,6 +25,7 @@ use crate::audit::Act;
 use crate::backend::{Backend, BoxFuture};
 use crate::config::GatewayConfig;
 use crate::http::address::{self, Address, shown};
+use crate::http::audience::Audience;
 use crate::http::error::HttpError;
 use crate::http::{cors, drain_body};
 use crate::limits::backlog::{Backlogs, Streamed};
@@ -53,9 +54,14 @@ pub fn router(backend: Arc<dyn Backend>, config: GatewayConfig) -> Router {
     Routes::new(backend, config).router
 }
 
-fn new_gateway(backend: Arc<dyn Backend>, config: GatewayConfig, memory: MemoryCheck) -> Arc<Gateway> {
+fn new_gateway(
+    backend: Arc<dyn Backend>,
+    config: GatewayConfig,
+    memory: MemoryCheck,
+    audience: Audience,
+) -> Arc<Gateway> {
     let table = Table(built_in_routes().into_iter().chain(backend.routes()).collect());
-    Arc::new(Gateway::new(backend, config, table, memory))
+    Arc::new(Gateway::new(backend, config, table, memory, audience))
 }
 
 /// What [`serve`](crate::serve) answers: a gateway, or any router.
@@ -72,12 +78,17 @@ pub struct Routes {
 impl Routes {
     /// The same answers as those of [`router`], at a lower cost.
     pub fn new(backend: Arc<dyn Backend>, config: GatewayConfig) -> Self {
-        Self::within(Arc::new(|_| None), backend, config)
+        Self::within(Arc::new(|_| None), backend, config, Audience::ThisMachine)
     }
 
-    /// As [`Routes::new`], within a memory budget.
-    pub fn within(memory: MemoryCheck, backend: Arc<dyn Backend>, config: GatewayConfig) -> Self {
-        let gateway = new_gateway(backend, config, memory);
+    /// As [`Routes::new`], within a memory budget, and for any audience.
+    pub fn within(
+        memory: MemoryCheck,
+        backend: Arc<dyn Backend>,
+        config: GatewayConfig,
+        audience: Audience,
+    ) -> Self {
+        let gateway = new_gateway(backend, config, memory, audience);
         let routed = gateway.clone();
         // A service needs fewer copies of the request than a handler of axum.
         let router = Router::new().fallback_service(tower::service_fn(move |request: Request| {
@@ -186,12 +197,13 @@ pub fn embedded(
     memory: MemoryCheck,
     backend: Arc<dyn Backend>,
     config: GatewayConfig,
+    audience: Audience,
     stop: CancellationToken,
     tracker: TaskTracker,
 ) -> (Router, Embedded) {
     let backlogs = Backlogs::new(&config);
     let context = ConnectionContext::new(&config, stop, tracker, Client::unlimited(), backlogs);
-    let open = Arc::new(RwLock::new(Some(new_gateway(backend, config, memory))));
+    let open = Arc::new(RwLock::new(Some(new_gateway(backend, config, memory, audience))));
     let embedded = Embedded(open.clone());
     let router = Router::new().fallback(move |mut request: Request| {
         if ConnectionContext::is_needed_by(&request) {
@@ -217,7 +229,12 @@ fn answer(gateway: &Arc<Gateway>, mut request: Request) -> impl Future<Output = 
     hosted::take_spare_trace(request.headers_mut());
     let reloaded = gateway.backend.allowed_origins();
     let allowed_origins = reloaded.as_deref().unwrap_or(&gateway.config.allowed_origins);
-    let origin = request.headers().get(ORIGIN).cloned();
+    let screened = access::screen(gateway, &mut request, allowed_origins);
+    let origin = request
+        .headers()
+        .get(ORIGIN)
+        .filter(|_| screened.is_ok())
+        .cloned();
     let ray = request.headers().get(RAY_ID).cloned();
     let is_preflight = request.method() == Method::OPTIONS;
     let client = request.extensions().get().filter(|_| !is_preflight);
@@ -226,7 +243,9 @@ fn answer(gateway: &Arc<Gateway>, mut request: Request) -> impl Future<Output = 
         false => client.take_request().err(),
     });
     let at_once = |result| -> Handled<'_> { Box::pin(std::future::ready(result)) };
-    let handled = if is_preflight {
+    let handled = if let Err(refusal) = screened {
+        at_once(Err(refusal))
+    } else if is_preflight {
         at_once(Ok(cors::preflight(request.headers())))
     } else if cors::is_foreign(&request, allowed_origins) {
         let message = "`http.allowed-origins` does not list the origin of this page";

@@ -2,7 +2,7 @@
 //!
 //! Invariant: nothing here calls a handler. Arrows go from `router` to the handlers, and from them to this.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use clinch_types::MemoryShortage;
@@ -14,6 +14,7 @@ use tokio_util::task::TaskTracker;
 use crate::audit::UnknownCallers;
 use crate::backend::Backend;
 use crate::config::GatewayConfig;
+use crate::http::audience::Audience;
 use crate::http::body::Bodies;
 use crate::http::cors;
 use crate::http::error::HttpError;
@@ -44,6 +45,9 @@ pub(crate) enum NoStream {
 pub(crate) struct Gateway {
     pub(crate) backend: Arc<dyn Backend>,
     pub(crate) config: GatewayConfig,
+    pub(crate) audience: Audience,
+    /// Warns of the first request from outside of the audience.
+    pub(crate) first_stranger: Once,
     pub(crate) metrics: RequestMetrics,
     pub(crate) bodies: Bodies,
     pub(crate) table: Table,
@@ -64,9 +68,12 @@ impl Gateway {
         mut config: GatewayConfig,
         table: Table,
         memory: MemoryCheck,
+        audience: Audience,
     ) -> Self {
         config.allowed_origins = cors::as_sent(&config.allowed_origins);
         Self {
+            audience,
+            first_stranger: Once::new(),
             metrics: RequestMetrics::new(),
             bodies: Bodies::new(&config),
             unknown_callers: UnknownCallers::default(),

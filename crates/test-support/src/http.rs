@@ -40,7 +40,7 @@ impl HttpRequest {
             head: Builder::new()
                 .method(method)
                 .uri(path)
-                .header("host", "simulated"),
+                .header("host", "localhost"),
             body: Bytes::new(),
         }
     }
@@ -64,6 +64,14 @@ impl HttpRequest {
     /// Adds a header.
     pub fn header(mut self, name: &str, value: &str) -> Self {
         self.head = self.head.header(name, value);
+        self
+    }
+
+    /// Replaces the host, which is `localhost`.
+    pub fn host(mut self, host: &'static str) -> Self {
+        if let Some(headers) = self.head.headers_mut() {
+            headers.insert("host", HeaderValue::from_static(host));
+        }
         self
     }
 
@@ -158,21 +166,21 @@ mod tests {
         for (request, bytes) in [
             (
                 HttpRequest::post("/a?b", ""),
-                "POST /a?b HTTP/1.1\r\nhost: simulated\r\ncontent-length: 0\r\nconnection: close\r\n\r\n",
+                "POST /a?b HTTP/1.1\r\nhost: localhost\r\ncontent-length: 0\r\nconnection: close\r\n\r\n",
             ),
             (
                 HttpRequest::get("/").json(""),
-                "GET / HTTP/1.1\r\nhost: simulated\r\ncontent-type: application/json\r\ncontent-length: 0\r\nconnection: close\r\n\r\n",
+                "GET / HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: 0\r\nconnection: close\r\n\r\n",
             ),
             (
                 HttpRequest::line("PUT /")
                     .header("connection", "close")
                     .body("{}"),
-                "PUT / HTTP/1.1\r\nhost: simulated\r\nconnection: close\r\ncontent-length: 2\r\n\r\n{}",
+                "PUT / HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: 2\r\n\r\n{}",
             ),
             (
                 HttpRequest::post("/", "").http_1_0(),
-                "POST / HTTP/1.0\r\nhost: simulated\r\ncontent-length: 0\r\n\r\n",
+                "POST / HTTP/1.0\r\nhost: localhost\r\ncontent-length: 0\r\n\r\n",
             ),
         ] {
             let response = exchange(request, bytes, answer).await.unwrap();
@@ -182,7 +190,7 @@ mod tests {
 
     #[tokio::test]
     async fn response_that_is_cut_off_is_an_error() {
-        let bytes = "GET / HTTP/1.1\r\nhost: simulated\r\nconnection: close\r\n\r\n";
+        let bytes = "GET / HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
         for answer in [
             "",
             "HTTP/1.1 200 OK",

@@ -148,7 +148,7 @@ fn echo(c: &Ctx<RawHttp>, request: &Request<Bytes>) -> Result<Echo, Error> {
     let tests = request
         .headers()
         .iter()
-        .filter(|(name, _)| name.as_str().starts_with("x-test-"));
+        .filter(|(name, _)| name.as_str().starts_with("x-test-") || name.as_str() == "cookie");
     let silent = matches!(*request.method(), Method::GET | Method::HEAD);
     Ok(Echo {
         method: request.method().to_string(),

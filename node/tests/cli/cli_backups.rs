@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -482,7 +483,14 @@ fn a_backup_of_an_earlier_release_is_restored_whole_and_stays_quiet() {
         "{}",
         up.stderr()
     );
-    let gateway = format!("http://127.0.0.1:{base}");
+    let (bare, file) = (format!("http://127.0.0.1:{base}"), trial.join("admin-token"));
+    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+    assert_eq!(
+        crate::cli_support::nodes::curl(&[&format!("{bare}/actors?all=true")]).0,
+        401
+    );
+    let token = fs::read_to_string(file).unwrap().trim().to_owned();
+    let gateway = format!("http://default:{token}@127.0.0.1:{base}");
     assert_eq!(call(&gateway, &["counter", "later", "getCount"]), "7");
     assert_eq!(call(&gateway, &["reminder", "r", "fired"]), "[]");
     stdout_of(&["resume", "--gateway", &gateway]);
@@ -492,9 +500,9 @@ fn a_backup_of_an_earlier_release_is_restored_whole_and_stays_quiet() {
             .then_some(())
     });
     crate::cli_released::has_the_actors_of_layout_6(&gateway);
-    crate::cli_released::key_counts_once(&gateway, None);
+    crate::cli_released::key_counts_once(&bare, Some(&token));
     assert!(
-        crate::cli_support::nodes::curl(&[&format!("{gateway}/cluster")])
+        crate::cli_support::nodes::curl(&["--oauth2-bearer", &token, &format!("{bare}/cluster")])
             .1
             .contains(r#""layout":10"#)
     );

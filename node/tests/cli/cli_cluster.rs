@@ -165,7 +165,7 @@ async fn an_answer_whose_owner_is_killed_is_cut_short_and_the_next_owner_answers
         let mut socket = std::net::TcpStream::connect(&gateway).unwrap();
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
         let query = "rvt-namespace=default&rvt-method=getOrCreate&rvt-runner=r&rvt-key=k";
-        let head = format!("GET /gateway/rawHttp/request/{path}?{query} HTTP/1.1\r\nhost: x\r\n\r\n");
+        let head = format!("GET /gateway/rawHttp/request/{path}?{query} HTTP/1.1\r\nhost: localhost\r\n\r\n");
         socket.write_all(head.as_bytes()).unwrap();
         socket
     };

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use crate::cli_support::{Running, failure_of, free_base, run, stdout_of, text};
+use crate::cli_support::nodes::curl;
+use crate::cli_support::{Running, clinch, failure_of, free_base, run, stdout_of, text};
 use serde_json::Value;
 
 /// Starts a node. Its stderr goes to the file `log`, or to a closed pipe.
@@ -28,6 +29,31 @@ pub(crate) fn dev(dir: &Path, port: u16, log: Option<&str>) -> (Running, String)
     }
     assert!(told.starts_with("ready\n"), "{told}");
     (running, told)
+}
+
+#[test]
+fn dev_takes_its_settings_from_variables_but_not_its_place() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_base(1));
+    let ports = [port, port + 1000].map(|port| port.to_string());
+    let mut command = clinch(&["dev", "--port", &ports[0], "--listen-port", &ports[1]]);
+    command.current_dir(dir.path()).envs([
+        ("CLINCH_HTTP_ALLOWED_ORIGINS", "https://app.example"),
+        ("CLINCH_DATA_DIR", "real"),
+        ("CLINCH_GATEWAY", "127.0.0.1:1"),
+    ]);
+    let node = Running::start_command(command, dir.path().join("log"));
+    assert_eq!(node.line(), "ready");
+    let url = format!("http://127.0.0.1:{port}/actors?all=true");
+    let headers = [
+        "origin: https://app.example",
+        "origin: https://other.example",
+        "host: other.example",
+    ];
+    assert_eq!(
+        headers.map(|header| curl(&["-H", header, &url]).0),
+        [200, 403, 403]
+    );
+    assert!(!dir.path().join("real").exists());
 }
 
 #[test]

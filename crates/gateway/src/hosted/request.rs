@@ -30,6 +30,9 @@ use crate::state::Gateway;
 /// How long a raw request of unknown length may take to end, and still go as a whole. RivetKit's clients send no lengths.
 const WHOLE_WAIT: Duration = Duration::from_millis(50);
 
+/// RivetKit sends each name once. So the preload sends every `Set-Cookie` but the last under this name, with its number.
+const EARLIER_COOKIE: &str = "access-control-clinch-cookie-";
+
 /// Answers a request of a client.
 pub(crate) async fn answer(
     gateway: &Gateway,
@@ -210,6 +213,20 @@ async fn streamed(gateway: &Gateway, body: Body) -> Result<Upload, HttpError> {
     ))
 }
 
+/// The headers of a runner's response that its client gets.
+fn headers_for_client(mut headers: Headers) -> Vec<(String, Vec<u8>)> {
+    let number_of = |name: &str| name.strip_prefix(EARLIER_COOKIE)?.parse::<u32>().ok();
+    headers.sort_by_key(|(name, _)| number_of(name).unwrap_or(u32::MAX));
+    let named = headers.into_iter().map(|(name, value)| match number_of(&name) {
+        Some(_) => ("set-cookie".to_owned(), value.into_bytes()),
+        None => (name.to_ascii_lowercase(), value.into_bytes()),
+    });
+    // The gateway decides which pages may read a response.
+    named
+        .filter(|(name, _)| !name.starts_with("access-control-"))
+        .collect()
+}
+
 fn respond(
     gateway: &Gateway,
     request: &Parts,
@@ -217,14 +234,7 @@ fn respond(
     permit: Option<tokio::sync::OwnedSemaphorePermit>,
 ) -> Result<Response, HttpError> {
     per_actor::note_id(&request.extensions, answer.actor);
-    let headers = answer
-        .headers
-        .into_iter()
-        .map(|(name, value)| (name.to_ascii_lowercase(), value.into_bytes()));
-    // The gateway decides which pages may read a response.
-    let headers = headers
-        .filter(|(name, _)| !name.starts_with("access-control-"))
-        .collect();
+    let headers = headers_for_client(answer.headers);
     let (body, download) = match answer.chunks {
         None => (HttpBody::Whole(answer.body), None),
         Some(chunks) => {

@@ -4,9 +4,9 @@
 //! 404.
 //!
 //! The response repeats the origin of the request, never `*`, because clients send manager calls with credentials
-//! "include". The gateway uses no cookies, so this allows a page nothing beyond what its own token allows.
+//! "include". A foreign page loses its cookies (`cookies`), so this allows it nothing beyond what its own token allows.
 //!
-//! A gateway without tokens is protected by the origin of a request alone (see `access`, too). Requests from other origins are refused and
+//! With a list of origins, or without tokens (`audience`, `access`), requests from other origins are refused and
 //! not just left without headers, because a browser sends many requests, and opens every WebSocket, without a
 //! pre-flight. The pages of the gateway itself are allowed only over https, or if their host is an IP address or `localhost`: an
 //! attacker can make any other name resolve to this gateway (DNS rebinding), and a page of that name would seem to be
@@ -40,12 +40,12 @@ const EXPOSED: HeaderValue = HeaderValue::from_static(
     "*, x-rivet-ray-id, x-rivet-error, retry-after, x-clinch-turn, x-clinch-idempotency",
 );
 /// How the origin of the page relates to the gateway, as the browser says.
-const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+pub(super) const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 const TRUE: HeaderValue = HeaderValue::from_static("true");
 const VARY_ORIGIN: HeaderValue = HeaderValue::from_static("Origin");
 
 /// Normalises the origins of the settings to the form that browsers send: lower case, without a slash at the end and
-/// without the default port. `*` allows all origins, as an empty list does.
+/// without the default port.
 pub fn as_sent(typed: &[String]) -> Vec<String> {
     let origins = typed.iter().map(|typed| {
         let origin = text::setting(typed).trim_end_matches('/').to_ascii_lowercase();
@@ -56,11 +56,12 @@ pub fn as_sent(typed: &[String]) -> Vec<String> {
         };
         origin.strip_suffix(port).map_or(origin.clone(), str::to_owned)
     });
-    let origins: Vec<String> = origins.collect();
-    if origins.iter().any(|origin| origin == "*") {
-        return Vec::new();
-    }
-    origins
+    origins.collect()
+}
+
+/// Whether the list refuses the origins that it lacks. `*` keeps it from that, but lists no origin.
+pub(crate) fn is_exclusive(allowed: &[String]) -> bool {
+    !allowed.is_empty() && allowed.iter().all(|origin| origin != "*")
 }
 
 /// Answers any `OPTIONS`, without authentication and without reaching an actor.
@@ -89,70 +90,88 @@ pub(crate) enum Page {
     Foreign,
 }
 
+/// The origin of the page that sends a request. Requests for images and links have it only in `Referer`.
+pub(super) fn origin_of(headers: &HeaderMap) -> Option<&str> {
+    if let Some(origin) = headers.get(ORIGIN) {
+        return origin.to_str().ok();
+    }
+    let page = headers.get(REFERER)?.to_str().ok()?;
+    let path = page.match_indices('/').nth(2);
+    Some(path.map_or(page, |(start, _)| &page[..start]))
+}
+
 /// Finds out from which page a request comes.
 pub(crate) fn page(headers: &HeaderMap, allowed: &[String]) -> Page {
     let site = headers.get(SEC_FETCH_SITE).map(HeaderValue::as_bytes);
-    let Some(origin) = headers.get(ORIGIN) else {
-        // Requests for images and links have no origin, but the browser says how the page relates to the gateway.
-        let other_site = matches!(site, Some(b"cross-site" | b"same-site"));
-        let referer_is_allowed = headers.get(REFERER).is_some_and(|page| {
-            let of = |origin: &String| page.as_bytes().strip_prefix(origin.as_bytes());
-            allowed.iter().filter_map(of).any(|rest| rest.starts_with(b"/"))
-        });
-        return if other_site && !referer_is_allowed {
-            Page::Foreign
-        } else {
-            Page::Allowed
-        };
-    };
-    let (scheme, host) = origin
-        .to_str()
-        .ok()
-        .and_then(|text| text.split_once("://"))
-        .unwrap_or_default();
-    let address = fixed_address(host);
-    // A proxy may change the header `Host`. A name cannot be redirected to the gateway if the browser has checked its certificate.
-    let is_own = match site {
-        Some(b"same-origin") => address.is_some() || scheme == "https",
-        _ => address.is_some() && headers.get(HOST).is_some_and(|own| own == host),
+    let origin = origin_of(headers).unwrap_or_default();
+    let is_own = if headers.contains_key(ORIGIN) {
+        let (scheme, host) = origin.split_once("://").unwrap_or_default();
+        let is_fixed = fixed_address(host).is_some();
+        // A proxy may change the header `Host`. A name cannot be redirected to the gateway if the browser has checked its certificate.
+        match site {
+            Some(b"same-origin") => is_fixed || scheme == "https",
+            _ => is_fixed && headers.get(HOST).is_some_and(|own| own == host),
+        }
+    } else {
+        // For images and links, the browser says how the page relates to the gateway.
+        !matches!(site, Some(b"cross-site" | b"same-site"))
     };
     if is_own || is_listed(origin, allowed) {
         Page::Allowed
-    } else if address.is_some_and(|address| address.is_loopback()) {
+    } else if is_local(origin) {
         Page::Local
     } else {
         Page::Foreign
     }
 }
 
-/// Whether a request comes from a page that the list of origins does not allow. Any site may link to the pages of the inspector.
+/// Whether a request comes from a page that the list of origins does not allow.
 pub(crate) fn is_foreign(request: &Request, allowed: &[String]) -> bool {
-    let is_link = || !request.headers().contains_key(ORIGIN) && request.uri().path().starts_with(PAGES);
-    !allowed.is_empty() && page(request.headers(), allowed) != Page::Allowed && !is_link()
+    is_exclusive(allowed) && page(request.headers(), allowed) != Page::Allowed && !is_link(request)
 }
 
-/// The address of a host that is an IP address or `localhost`, which no DNS server can redirect.
+/// Whether a request follows a link to the pages of the inspector.
+pub(super) fn is_link<B>(request: &http::Request<B>) -> bool {
+    request.method().is_safe()
+        && !request.headers().contains_key(ORIGIN)
+        && request.uri().path().starts_with(PAGES)
+}
+
+/// The address of a host that is an IP address, `localhost` or a name below that. No DNS server can redirect those.
 fn fixed_address(host: &str) -> Option<IpAddr> {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) => name,
         _ => host,
     };
-    match name {
-        "localhost" => Some(Ipv4Addr::LOCALHOST.into()),
-        _ => name.trim_matches(['[', ']']).parse().ok(),
+    let last_label = name.strip_suffix('.').unwrap_or(name).rsplit('.').next()?;
+    if last_label.eq_ignore_ascii_case("localhost") {
+        return Some(Ipv4Addr::LOCALHOST.into());
     }
+    name.trim_matches(['[', ']']).parse().ok()
 }
 
-fn is_listed(origin: &HeaderValue, allowed: &[String]) -> bool {
-    allowed.iter().any(|a| a.as_bytes() == origin.as_bytes())
+/// Whether a host, with or without a port, means the machine of whoever uses it.
+pub(super) fn is_local_host(host: &str) -> bool {
+    fixed_address(host).is_some_and(|address| address.to_canonical().is_loopback())
 }
 
-/// Adds the headers to a response to a request from `origin`. An empty `allowed` means that all origins are.
+/// Whether the machine of the browser serves this origin.
+pub(super) fn is_local(origin: &str) -> bool {
+    origin
+        .split_once("://")
+        .is_some_and(|(_, host)| is_local_host(host))
+}
+
+pub(super) fn is_listed(origin: &str, allowed: &[String]) -> bool {
+    !origin.is_empty() && allowed.iter().any(|listed| listed == origin)
+}
+
+/// Adds the headers to a response to a request from `origin`. An exclusive list must have it.
 pub(crate) fn complete(response: &mut Response, origin: Option<HeaderValue>, allowed: &[String]) {
     let headers = response.headers_mut();
     headers.append(VARY, VARY_ORIGIN);
     let Some(origin) = origin else { return };
-    if !allowed.is_empty() && !is_listed(&origin, allowed) {
+    if is_exclusive(allowed) && !origin.to_str().is_ok_and(|origin| is_listed(origin, allowed)) {
         return;
     }
     // An actor that sets the header itself, in its response to a raw request, has chosen its origins.
@@ -183,7 +202,10 @@ mod tests {
             "http://[::1]:8080",
         ];
         assert_eq!(as_sent(&typed.map(str::to_owned)), sent);
-        assert!(as_sent(&["https://a.example".into(), "*".into()]).is_empty());
+        assert!(!is_exclusive(&as_sent(&[
+            "https://a.example".into(),
+            " *".into()
+        ])));
     }
 
     #[test]

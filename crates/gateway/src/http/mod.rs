@@ -3,7 +3,9 @@
 //! Not here: routes (`routes`), limits for clients (`limits`).
 
 pub(crate) mod address;
+pub(crate) mod audience;
 pub(crate) mod body;
+pub(crate) mod cookies;
 pub(crate) mod cors;
 pub(crate) mod drain_body;
 pub(crate) mod error;

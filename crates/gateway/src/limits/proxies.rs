@@ -88,7 +88,7 @@ pub(crate) fn client_of(proxies: &[Network], peer: IpAddr, headers: &HeaderMap) 
 }
 
 /// Some proxies add the port, or brackets.
-fn address_in(entry: &[u8]) -> Option<IpAddr> {
+pub(crate) fn address_in(entry: &[u8]) -> Option<IpAddr> {
     let entry = str::from_utf8(entry).ok()?.trim();
     let with_port = entry.parse::<SocketAddr>().ok().map(|address| address.ip());
     with_port.or_else(|| entry.trim_matches(['[', ']']).parse().ok())

@@ -219,13 +219,13 @@ async fn a_body_over_64_kib_is_refused_with_its_size_and_the_limit() {
     answer.message_has("65537");
     answer.message_has("65536");
     // A body whose declared length is refused before it is read.
-    let head = format!("POST {path} HTTP/1.1\r\nhost: g\r\ncontent-length: 99999999\r\n\r\n");
+    let head = format!("POST {path} HTTP/1.1\r\nhost: localhost\r\ncontent-length: 99999999\r\n\r\n");
     let answer = server.raw(head.as_bytes()).await;
     answer.is_error(400, "message/incoming_too_long");
     answer.message_has("99999999");
     // A body without a declared length.
     let mut chunked =
-        format!("POST {path} HTTP/1.1\r\nhost: g\r\ntransfer-encoding: chunked\r\n\r\n").into_bytes();
+        format!("POST {path} HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\n").into_bytes();
     for _ in 0..8 {
         chunked.extend_from_slice(format!("2000\r\n{}\r\n", "y".repeat(8192)).as_bytes());
     }
@@ -240,7 +240,7 @@ async fn bodies_in_chunks_are_read_on_every_post_route() {
     let server = Server::start().await;
     let id = server.actor("counter", "k").await;
     let chunked = |line: &str, parts: &[&str]| {
-        let mut text = format!("{line} HTTP/1.1\r\nhost: g\r\ntransfer-encoding: chunked\r\n\r\n");
+        let mut text = format!("{line} HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\n");
         for part in parts {
             text.push_str(&format!("{:x}\r\n{part}\r\n", part.len()));
         }

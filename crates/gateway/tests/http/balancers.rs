@@ -76,7 +76,7 @@ async fn the_client_that_a_trusted_proxy_names_counts_for_the_limits() {
         ..GatewayConfig::default()
     };
     let many = |number| format!("192.0.2.{number}");
-    let direct = Server::with(Memory::default(), config.clone()).await;
+    let direct = Server::with(Memory::guarded(), config.clone()).await;
     assert!(
         !all_pass(&direct, "/metadata", many).await,
         "anyone may write the header"
@@ -84,7 +84,7 @@ async fn the_client_that_a_trusted_proxy_names_counts_for_the_limits() {
     assert!(all_pass(&direct, "/ready", many).await);
 
     let proxies = vec!["127.0.0.0/8".parse().unwrap()];
-    let behind = Server::behind(proxies, Memory::default(), config).await;
+    let behind = Server::behind(proxies, Memory::guarded(), config).await;
     assert!(all_pass(&behind, "/metadata", many).await);
     let disguised = |number| format!("203.0.113.{number}, 198.51.100.1");
     assert!(!all_pass(&behind, "/metadata", disguised).await);

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_gateway::{GatewayConfig, Network, Routes, Tls, serve_behind};
+use clinch_gateway::{Audience, GatewayConfig, MemoryCheck, Network, Routes, Tls, embedded, serve_behind};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -34,12 +34,44 @@ impl Server {
     }
 
     pub(crate) async fn behind(proxies: Vec<Network>, memory: Memory, config: GatewayConfig) -> Self {
+        Self::of(proxies, Audience::ThisMachine, false, memory, config).await
+    }
+
+    pub(crate) async fn serving(audience: Audience, memory: Memory, config: GatewayConfig) -> Self {
+        Self::of(Vec::new(), audience, false, memory, config).await
+    }
+
+    /// A server whose router is an embedded gateway.
+    pub(crate) async fn mounting(audience: Audience, memory: Memory, config: GatewayConfig) -> Self {
+        Self::of(Vec::new(), audience, true, memory, config).await
+    }
+
+    async fn of(
+        proxies: Vec<Network>,
+        audience: Audience,
+        is_mounted: bool,
+        memory: Memory,
+        config: GatewayConfig,
+    ) -> Self {
         let memory = Arc::new(memory);
         let config = config.validate().expect("the test's settings are sound");
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
         let (stop, tracker) = (CancellationToken::new(), TaskTracker::new());
-        let routes = Routes::new(memory.clone(), config.clone());
+        let budget: MemoryCheck = Arc::new(|_| None);
+        let routes = if is_mounted {
+            let (router, _) = embedded(
+                budget,
+                memory.clone(),
+                config.clone(),
+                audience,
+                stop.clone(),
+                tracker.clone(),
+            );
+            Routes::from(router)
+        } else {
+            Routes::within(budget, memory.clone(), config.clone(), audience)
+        };
         tracker.spawn(serve_behind(
             proxies,
             vec![listener],
@@ -101,12 +133,11 @@ impl Server {
     }
 }
 
-/// The bytes of a request with a length.
+/// The bytes of a request with a length. Its host is `localhost`, unless the headers have one.
 pub(crate) fn request(line: &str, headers: &[(&str, &str)], body: &[u8]) -> Vec<u8> {
-    let mut text = format!(
-        "{line} HTTP/1.1\r\nhost: gateway\r\ncontent-length: {}\r\n",
-        body.len()
-    );
+    let has_host = headers.iter().any(|(name, _)| *name == "host");
+    let host = if has_host { "" } else { "host: localhost\r\n" };
+    let mut text = format!("{line} HTTP/1.1\r\n{host}content-length: {}\r\n", body.len());
     for (name, value) in headers {
         text.push_str(&format!("{name}: {value}\r\n"));
     }

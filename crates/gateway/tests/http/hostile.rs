@@ -36,7 +36,7 @@ async fn a_refusal_reaches_a_client_that_still_sends() {
         ("/nowhere".to_owned(), 404),
     ] {
         let mut stream = server.connect().await;
-        let head = format!("POST {path} HTTP/1.1\r\nhost: g\r\ncontent-length: {length}\r\n\r\n");
+        let head = format!("POST {path} HTTP/1.1\r\nhost: localhost\r\ncontent-length: {length}\r\n\r\n");
         within(stream.write_all(head.as_bytes())).await.unwrap();
         let piece = vec![b'x'; 1 << 20];
         for _ in 0..length / piece.len() {
@@ -56,9 +56,11 @@ async fn a_request_whose_length_can_be_read_in_two_ways_never_becomes_two() {
     let server = Server::start().await;
     let id = server.actor("counter", "k").await;
     let path = format!("/gateway/{id}/action/increment");
-    let inner = format!("POST {path} HTTP/1.1\r\nhost: g\r\ncontent-length: 12\r\n\r\n{{\"args\":[1]}}");
-    let both =
-        |headers: &str, body: &str| format!("POST {path} HTTP/1.1\r\nhost: g\r\n{headers}\r\n\r\n{body}");
+    let inner =
+        format!("POST {path} HTTP/1.1\r\nhost: localhost\r\ncontent-length: 12\r\n\r\n{{\"args\":[1]}}");
+    let both = |headers: &str, body: &str| {
+        format!("POST {path} HTTP/1.1\r\nhost: localhost\r\n{headers}\r\n\r\n{body}")
+    };
     let attempts = [
         both(
             "content-length: 5\r\ntransfer-encoding: chunked",
@@ -102,8 +104,11 @@ async fn a_request_whose_length_can_be_read_in_two_ways_never_becomes_two() {
 #[tokio::test]
 async fn invalid_http_is_refused_and_harms_no_other_client() {
     let server = Server::start().await;
-    let long_line = format!("GET /{} HTTP/1.1\r\nhost: g\r\n\r\n", "a".repeat(200_000));
-    let many = format!("GET / HTTP/1.1\r\nhost: g\r\n{}\r\n", "a: b\r\n".repeat(500));
+    let long_line = format!("GET /{} HTTP/1.1\r\nhost: localhost\r\n\r\n", "a".repeat(200_000));
+    let many = format!(
+        "GET / HTTP/1.1\r\nhost: localhost\r\n{}\r\n",
+        "a: b\r\n".repeat(500)
+    );
     let garbage: Vec<u8> = (0..4096u32)
         .map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8)
         .collect();
@@ -119,7 +124,7 @@ async fn invalid_http_is_refused_and_harms_no_other_client() {
         many.as_bytes(),
         &garbage,
         b"\0\0\0\0\0\0\0\0",
-        b"GET http://[::1 HTTP/1.1\r\nhost: g\r\n\r\n",
+        b"GET http://[::1 HTTP/1.1\r\nhost: localhost\r\n\r\n",
         b"GET / HTTP/9.9\r\n\r\n",
         b"GET /\x80\xff HTTP/1.1\r\nhost: \x01\r\n\r\n",
         &flood,
@@ -171,7 +176,11 @@ async fn more_requests_than_the_rate_are_429_with_the_limit_and_the_time() {
     let mut statuses = Vec::new();
     for _ in 0..8 {
         stream
-            .write_all(&request("GET /health", &[("origin", "http://page")], b""))
+            .write_all(&request(
+                "GET /health",
+                &[("origin", "http://localhost:5173")],
+                b"",
+            ))
             .await
             .unwrap();
         let answer = within(Answer::read(&mut stream)).await;
@@ -181,7 +190,7 @@ async fn more_requests_than_the_rate_are_429_with_the_limit_and_the_time() {
             assert_eq!(answer.header("retry-after").as_deref(), Some("1"));
             assert_eq!(
                 answer.header("access-control-allow-origin").as_deref(),
-                Some("http://page")
+                Some("http://localhost:5173")
             );
         }
         statuses.push(answer.status);

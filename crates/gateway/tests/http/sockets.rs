@@ -154,8 +154,9 @@ async fn a_body_that_does_not_arrive_is_given_up() {
     };
     let server = Server::with(Memory::recording(), config).await;
     let id = server.actor("counter", "k").await;
-    let head =
-        format!("POST /gateway/{id}/action/increment HTTP/1.1\r\nhost: g\r\ncontent-length: 12\r\n\r\n{{");
+    let head = format!(
+        "POST /gateway/{id}/action/increment HTTP/1.1\r\nhost: localhost\r\ncontent-length: 12\r\n\r\n{{"
+    );
     server
         .raw(head.as_bytes())
         .await

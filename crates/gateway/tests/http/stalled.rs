@@ -24,7 +24,7 @@ use crate::support::memory::Memory;
 /// Bytes that the connection buffers between client and gateway.
 const BETWEEN: usize = 4 << 10;
 /// A connection to an actor.
-const SOCKET: &str = "ws://gateway/gateway/echo/connect?rvt-namespace=default&rvt-method=getOrCreate&rvt-runner=default&rvt-key=k";
+const SOCKET: &str = "ws://localhost/gateway/echo/connect?rvt-namespace=default&rvt-method=getOrCreate&rvt-runner=default&rvt-key=k";
 /// Longer than every timeout of the gateway.
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -72,7 +72,10 @@ async fn opened(url: &str, client: DuplexStream) -> WebSocketStream<DuplexStream
 #[tokio::test(start_paused = true)]
 async fn client_that_reads_nothing_is_disconnected() {
     let (mut client, served, _) = connection();
-    let (begun, ask) = (Instant::now(), b"GET /openapi.json HTTP/1.1\r\nhost: g\r\n\r\n");
+    let (begun, ask) = (
+        Instant::now(),
+        b"GET /openapi.json HTTP/1.1\r\nhost: localhost\r\n\r\n",
+    );
     client.write_all(ask).await.unwrap();
     timeout(HOUR / 2, served).await.expect("it is given up").unwrap();
     assert!(
@@ -160,7 +163,7 @@ async fn an_answer_that_the_client_does_not_read_counts_until_it_is_written() {
     let (mut client, served, _) = connection_with(BETWEEN);
     let begun = Instant::now();
     client
-        .write_all(b"GET /openapi.json HTTP/1.1\r\nhost: g\r\n\r\n")
+        .write_all(b"GET /openapi.json HTTP/1.1\r\nhost: localhost\r\n\r\n")
         .await
         .unwrap();
     timeout(HOUR, served).await.expect("it is closed").unwrap();
@@ -171,7 +174,7 @@ async fn an_answer_that_the_client_does_not_read_counts_until_it_is_written() {
 async fn slow_reader_gets_the_whole_response() {
     let (mut client, served, _) = connection();
     client
-        .write_all(b"GET /openapi.json HTTP/1.1\r\nhost: g\r\nconnection: close\r\n\r\n")
+        .write_all(b"GET /openapi.json HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
         .await
         .unwrap();
     let mut answer = Vec::new();
@@ -309,7 +312,7 @@ async fn proxy_may_take_nothing_of_a_response_for_five_minutes() {
     let (mut client, served, _) = connection();
     let (begun, ask) = (
         Instant::now(),
-        b"GET /openapi.json HTTP/1.1\r\nhost: g\r\nx-forwarded-for: 192.0.2.1\r\n\r\n",
+        b"GET /openapi.json HTTP/1.1\r\nhost: localhost\r\nx-forwarded-for: 127.0.0.1\r\n\r\n",
     );
     client.write_all(ask).await.unwrap();
     served.await.unwrap();
@@ -323,7 +326,12 @@ async fn socket_beyond_the_memory_budget_is_refused_with_the_setting() {
         budget_mib: 100,
     };
     let check = Arc::new(move |open| (open > 0).then_some(shortage));
-    let routes = clinch_gateway::Routes::within(check, Arc::new(Memory::default()), GatewayConfig::default());
+    let routes = clinch_gateway::Routes::within(
+        check,
+        Arc::new(Memory::default()),
+        GatewayConfig::default(),
+        clinch_gateway::Audience::ThisMachine,
+    );
     let mut sockets = Vec::new();
     for expected in ["Init", "guard.service_unavailable#memory-mib=100"] {
         let ((ours, theirs), routes) = (tokio::io::duplex(BETWEEN), routes.clone());
@@ -370,7 +378,7 @@ async fn uploads_that_are_not_read_take_bounded_memory_and_delay_no_other_stream
     tokio::spawn(connection);
     let mut send = |path, body| {
         sender.send_request(
-            hyper::Request::post(format!("http://gateway/{path}"))
+            hyper::Request::post(format!("http://localhost/{path}"))
                 .body(body)
                 .unwrap(),
         )

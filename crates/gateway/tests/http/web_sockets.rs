@@ -341,7 +341,7 @@ async fn a_socket_is_pinged_as_often_as_the_settings_say_and_lost_after_their_si
     for kind in ["connect", "websocket/x"] {
         let mut client = server.connect().await;
         let head = format!(
-            "GET /gateway/{id}/{kind} HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\nupgrade: websocket\r\n\
+            "GET /gateway/{id}/{kind} HTTP/1.1\r\nhost: localhost\r\nconnection: upgrade\r\nupgrade: websocket\r\n\
              sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
         );
         client.write_all(head.as_bytes()).await.unwrap();
@@ -388,7 +388,7 @@ async fn sockets_over_the_limit_are_asked_to_retry_and_a_stop_closes_the_others(
 async fn invalid_upgrade_gets_an_http_error() {
     let server = Server::start().await;
     let mut stream = server.connect().await;
-    let request = b"GET /gateway/x/connect HTTP/1.1\r\nhost: x\r\nconnection: upgrade, close\r\nupgrade: websocket\r\n\r\n";
+    let request = b"GET /gateway/x/connect HTTP/1.1\r\nhost: localhost\r\nconnection: upgrade, close\r\nupgrade: websocket\r\n\r\n";
     stream.write_all(request).await.unwrap();
     let mut answer = vec![0; 12];
     within(stream.read_exact(&mut answer)).await.unwrap();

@@ -7,6 +7,7 @@
 import { rmSync } from "node:fs";
 import actors from "./cases/actors.mjs";
 import code from "./cases/code.mjs";
+import origins from "./cases/origins.mjs";
 import overview from "./cases/overview.mjs";
 import tokens from "./cases/tokens.mjs";
 import { launch } from "./lib/browser.mjs";
@@ -18,7 +19,7 @@ let passed = 0;
 let failed = 0;
 try {
 	const browser = await launch();
-	for (const [name, run] of Object.entries({ ...code, ...actors, ...tokens, ...overview }).filter(([name]) => name.includes(only))) {
+	for (const [name, run] of Object.entries({ ...code, ...actors, ...tokens, ...origins, ...overview }).filter(([name]) => name.includes(only))) {
 		const began = Date.now();
 		try {
 			await run(browser);

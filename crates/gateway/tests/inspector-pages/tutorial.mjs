@@ -1,12 +1,13 @@
 // Follows the TypeScript tutorial from an empty folder: its commands in one shell, and its page in two tabs of Chromium. Needs the npm registry.
 //   PROGRAM=target/debug/clinch node tutorial.mjs
-// CHROMIUM names the browser (/usr/bin/chromium), PORT the first of three ports (16590), and SHOTS a folder for a screenshot.
+// CHROMIUM names the browser (/usr/bin/chromium), PORT the first of ten ports (16590), and SHOTS a folder for a screenshot.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join, resolve } from "node:path";
 import { createInterface } from "node:readline";
+import { setTimeout as pause } from "node:timers/promises";
 import { chromium } from "playwright-core";
 
 assert.ok(process.env.PROGRAM, "set PROGRAM to the file `clinch`");
@@ -41,8 +42,10 @@ async function say(message) {
 
 /** What the reader does after the command that contains the key. */
 const inBrowser = new Map(Object.entries({
-	async "--bundle"() {
-		for (const tab of tabs) await tab.goto(`file://${dir}/chat/web/index.html`);
+	async disown() {
+		const page = `http://127.0.0.1:${port + 9}`;
+		while (!(await fetch(page).catch(() => undefined))?.ok) await pause(100);
+		for (const tab of tabs) await tab.goto(page);
 		await untilShown(/^ada: hello$/);
 		await say("bob: hi");
 		await untilShown(/^ada: hello\sbob: hi$/);

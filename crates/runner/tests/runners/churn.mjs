@@ -121,7 +121,7 @@ await score.run("the replicas agree, and the backup has the last write", async (
 	await cluster.stop();
 	await restored.up({ restore: backups });
 	await restored.command("resume");
-	await restored.startRunner(restored.node(1), { actors: "churn" });
+	await restored.startRunner(restored.node(1), { actors: "churn", token: restored.gateway.token });
 	assert.equal(await until("an answer", () => restored.gateway.call("journal", "room", "write", "next")), count + 1);
 	await restored.stop();
 });

@@ -156,7 +156,7 @@ impl SocketClient {
 /// Opens a WebSocket to a gateway, with the client protocol.
 async fn open(node: &Node, key: &str, number: i64) -> anyhow::Result<Socket> {
     let uri = format!(
-        "ws://simulated/gateway/hall/connect?rvt-namespace=default&rvt-method=getOrCreate&rvt-runner=default&rvt-key={key}"
+        "ws://localhost/gateway/hall/connect?rvt-namespace=default&rvt-method=getOrCreate&rvt-runner=default&rvt-key={key}"
     );
     let mut request = uri.into_client_request()?;
     let protocols = format!("rivet,rivet_encoding.json,rivet_conn_params.%7B%22number%22%3A{number}%7D");

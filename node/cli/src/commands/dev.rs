@@ -6,7 +6,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Context;
 use clinch_types::NodeId;
 use toml::{Table, Value};
 
@@ -14,21 +13,39 @@ use crate::exit::{Outcome, ResultExt as _};
 use crate::runner::{Program, Supervisor};
 use crate::terminal::{announce, say};
 use crate::{App, local};
+use clinch_server::Settings;
 use clinch_server::internal::certificates;
 use clinch_server::internal::file as config_file;
 use clinch_server::internal::file_owner::Folder;
 use clinch_server::internal::signals::Signals;
-use clinch_server::{NodeConfig, Settings, Tuning};
 
 /// Timeout for the node to become ready. It does not wait for other nodes, but reads its data first.
 pub(super) const READY_MAX: Duration = Duration::from_secs(60);
+
+/// The settings that no variable changes. The variables of a machine or an image may be those of a real node. The program itself reads
+/// that of the log.
+const OWN_SETTINGS: [&str; 13] = [
+    "node",
+    "data-dir",
+    "cert-dir",
+    "listen",
+    "advertise",
+    "gateway",
+    "region",
+    "log",
+    "cluster.bootstrap",
+    "cluster.name",
+    "cluster.expect-nodes",
+    "cluster.replicas",
+    "cluster.join",
+];
 
 /// Run one node, for development
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  clinch dev --dir ./clinch-data\n  clinch dev -- node --watch server.ts\n\n\
-                        The gateway needs no token. It accepts requests from this machine only, including those of web \
-                        pages in its browsers."
+                        The gateway needs no token. It serves only the programs of this machine, and pages on localhost. CLINCH_* variables \
+                        change the settings, except the addresses, the folders and the cluster of the node."
 )]
 pub(crate) struct Args {
     /// Folder for certificates and data
@@ -57,7 +74,10 @@ pub(crate) async fn run(args: Args, mut app: App) -> Outcome {
     let mut signals = Signals::listen()?;
     let dir = std::path::absolute(&args.dir)?;
     local::claim(&dir, local::Kind::Dev).usage()?;
-    let settings = prepare(&dir, args.port, args.listen_port)?;
+    let table = prepare(&dir, args.port, args.listen_port)?;
+    let settings = config_file::with_variables(&table, &OWN_SETTINGS)
+        .and_then(Settings::validate)
+        .usage()?;
     if args.program.is_given() {
         app.registry = crate::actors::without_examples(app.registry);
     }
@@ -108,16 +128,16 @@ pub(crate) async fn run(args: Args, mut app: App) -> Outcome {
 }
 
 /// Creates the certificates that a single node in `dir` lacks, and returns its settings.
-pub(super) fn prepare(dir: &Path, port: u16, listen_port: u16) -> anyhow::Result<Settings> {
+pub(super) fn prepare(dir: &Path, port: u16, listen_port: u16) -> anyhow::Result<Table> {
     let certs = dir.join("certs");
     let ca = certificates::ensure_authority(&certs, "dev")?;
     certificates::ensure_node(&certs, &ca, NodeId(1))?;
     certificates::ensure_client(&certs, &ca, local::CLIENT)?;
     Folder::Local.give_back(dir);
-    Ok(Settings::new(config(dir, port, listen_port)?, Tuning::default()))
+    config(dir, port, listen_port)
 }
 
-fn config(dir: &Path, port: u16, listen_port: u16) -> anyhow::Result<NodeConfig> {
+fn config(dir: &Path, port: u16, listen_port: u16) -> anyhow::Result<Table> {
     let text = |path: PathBuf| path.into_os_string().into_string().map(Value::String);
     let text = |path| text(path).map_err(|path| anyhow::anyhow!("the path {} is not UTF-8", path.display()));
     let mut cluster = Table::new();
@@ -132,8 +152,7 @@ fn config(dir: &Path, port: u16, listen_port: u16) -> anyhow::Result<NodeConfig>
     let gateways = gateways(port).into_iter().map(|g| Value::String(g.to_string()));
     table.insert("gateway".into(), gateways.collect::<Vec<_>>().into());
     table.insert("cluster".into(), cluster.into());
-    let config: NodeConfig = table.try_into()?;
-    config.validate().context("configuration")
+    Ok(table)
 }
 
 /// The IPv4 and the IPv6 address of `localhost`: clients use either of them.

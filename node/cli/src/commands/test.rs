@@ -36,7 +36,8 @@ pub(crate) async fn run(args: Args, mut app: App) -> Outcome {
     let dir = tempfile::TempDir::with_prefix("clinch-test-")
         .context("there is no temporary folder: check TMPDIR")?;
     let port = local::free_port()?;
-    let settings = dev::prepare(dir.path(), port, port)?;
+    let table = dev::prepare(dir.path(), port, port)?;
+    let settings = clinch_server::Settings::of(table).context("configuration")?;
     app.registry = actors::without_examples(app.registry);
     let start = async { Outcome::Ok(app.node(settings).await?.start().await?) };
     let node = tokio::select! {

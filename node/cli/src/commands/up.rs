@@ -11,7 +11,9 @@ use super::start::WITH_RUNNERS;
 use crate::backup::restore::Source;
 use crate::duration;
 use crate::exit::{Failure, Outcome, ResultExt as _};
-use crate::local::{LocalCluster, LocalOptions, NODES_MAX, Ports, Regions, round_trip};
+use crate::local::{
+    LocalCluster, LocalOptions, NODES_MAX, Ports, Regions, require_token, round_trip, token_file,
+};
 use crate::runner::{Program, Supervisor};
 use crate::terminal::{announce, say};
 use crate::typed::Ask as _;
@@ -51,7 +53,7 @@ pub(crate) struct Args {
     /// Setting for the configuration of all nodes, as in raft.heartbeat-ms=100; may be repeated
     #[arg(long = "set", value_name = "SETTING=VALUE", value_parser = config_file::setting)]
     settings: Vec<toml::Table>,
-    /// Fill the new cluster from a backup, without its tokens; it stays quiet until `clinch resume`
+    /// Fill the new cluster from a backup, with a new token in DIR/admin-token instead of its tokens; it stays quiet until `clinch resume`
     #[arg(long, value_name = "TARGET", conflicts_with = "shards")]
     restore: Option<String>,
     /// Restore the last cut at or before this time; default: the newest cut
@@ -90,6 +92,9 @@ pub(crate) async fn run(args: Args) -> Outcome {
         ..LocalOptions::new(&args.dir, std::env::current_exe()?)
     };
     let regions = regions_of(&args, source.as_ref())?;
+    if source.is_some() {
+        require_token(&args.dir)?;
+    }
     let cluster = match &regions {
         Some(regions) => LocalCluster::start_regions(options, regions).await?,
         None => LocalCluster::start(options).await?,
@@ -99,7 +104,8 @@ pub(crate) async fn run(args: Args) -> Outcome {
         args.serverless.clone(),
         args.json,
         cluster.gateways().into_iter().collect(),
-    );
+    )
+    .with_token(cluster.token.clone());
     let outcome = tokio::select! {
         served = serve(&cluster, regions.as_ref(), source.as_ref(), &runners, &args) => served,
         asked = crate::asked_to_end() => Ok(asked?),
@@ -227,6 +233,17 @@ fn ready_text(cluster: &LocalCluster, regions: Option<&Regions>, names: &[String
         .iter()
         .map(|(node, gateway)| format!("{gateway} (node {node}, pid {})", pid(&pids, *node)))
         .collect();
+    let token = token_file(cluster.dir());
+    // Unlike curl, the command takes the token from the variable.
+    let names = if token.is_some() { &[][..] } else { names };
+    let token = token
+        .map(|file| {
+            format!(
+                "  token          export CLINCH_TOKEN=$(cat '{}')\n",
+                file.display()
+            )
+        })
+        .unwrap_or_default();
     let try_it = cluster
         .gateways()
         .values()
@@ -235,7 +252,7 @@ fn ready_text(cluster: &LocalCluster, regions: Option<&Regions>, names: &[String
         .unwrap_or_default();
     let regions = regions.map(regions_text).unwrap_or_default();
     format!(
-        "ready {}\n{regions}  data and logs  {}\n  certificates   {}\n  try            {try_it}\nCtrl-C stops all nodes.",
+        "ready {}\n{regions}  data and logs  {}\n  certificates   {}\n{token}  try            {try_it}\nCtrl-C stops all nodes.",
         nodes.join(", "),
         cluster.dir().display(),
         cluster.cert_dir().display(),
@@ -290,6 +307,9 @@ fn ready_json(cluster: &LocalCluster, regions: Option<&Regions>, runners: &Super
     );
     let mut ready =
         json!({"ready": true, "nodes": nodes, "dir": dir, "certs": certs, "runners": runners.json()});
+    if let Some(file) = token_file(cluster.dir()) {
+        ready["tokenFile"] = json!(file.display().to_string());
+    }
     if let Some(regions) = regions {
         let all = regions.nodes().into_iter();
         let all = all.map(|(name, nodes)| json!({"name": name, "nodes": nodes, "shards": true}));

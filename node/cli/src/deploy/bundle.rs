@@ -54,7 +54,7 @@ pub(super) struct Manifest {
 /// The texts of files, by name.
 pub(super) type Files = BTreeMap<String, String>;
 
-pub(super) fn sha256(bytes: impl AsRef<[u8]>) -> String {
+pub(crate) fn sha256(bytes: impl AsRef<[u8]>) -> String {
     HEXLOWER.encode(ring::digest::digest(&ring::digest::SHA256, bytes.as_ref()).as_ref())
 }
 

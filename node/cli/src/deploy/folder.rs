@@ -189,6 +189,19 @@ impl Cluster {
     }
 }
 
+/// Reads a token. If its file is missing, it writes a new one that only the owner can read.
+pub(crate) fn ensure_token(dir: &Path, name: &str) -> anyhow::Result<String> {
+    if !dir.join(name).exists() {
+        super::write(
+            &dir.join(name),
+            super::init::random()? + "\n",
+            super::SECRET,
+            None,
+        )?;
+    }
+    read_token(dir, name)
+}
+
 pub(crate) fn read_token(dir: &Path, name: &str) -> anyhow::Result<String> {
     let path = dir.join(name);
     let text = read(&path)?.unwrap_or_default();

@@ -11,7 +11,7 @@ use clinch_transport::{CertBundle, ClusterCa, PeerId};
 use clinch_types::{Clock as _, WallMs, text};
 
 use super::bundle::{self, BACKUP_CA, BACKUP_ENV, Files, Manifest, RUNNER_ENV, sha256};
-use super::folder::{ADMIN_TOKEN, CLUSTER, Cluster, Member, RUNNER_TOKEN, read_token};
+use super::folder::{ADMIN_TOKEN, CLUSTER, Cluster, Member, RUNNER_TOKEN, ensure_token};
 use super::{PUBLIC, SECRET, merge, read, recover, sites, write};
 use crate::exit::{Outcome, ResultExt as _};
 use crate::new::for_shell;
@@ -142,7 +142,7 @@ pub(super) fn create_folder(dir: &Path, ca: &ClusterCa) -> anyhow::Result<()> {
     write(&dir.join(".gitignore"), "*\n", PUBLIC, None)
 }
 
-fn random() -> anyhow::Result<String> {
+pub(super) fn random() -> anyhow::Result<String> {
     let bytes = ring::rand::generate::<[u8; 32]>(&ring::rand::SystemRandom::new())
         .map_err(|_| anyhow!("the system has no random numbers"))?;
     Ok(sha256(bytes.expose()))
@@ -281,12 +281,7 @@ fn write_bundles(dir: &Path, cluster: &Cluster, mut ca: ClusterCa, args: &Args) 
         toml::to_string(cluster)?
     );
     write(&dir.join(CLUSTER), text, PUBLIC, None)?;
-    let token = |name| {
-        if !dir.join(name).exists() {
-            write(&dir.join(name), random()? + "\n", SECRET, None)?;
-        }
-        read_token(dir, name)
-    };
+    let token = |name| ensure_token(dir, name);
     let (admin, runner, certs) = (token(ADMIN_TOKEN)?, token(RUNNER_TOKEN)?, dir.join("certs"));
     if let Some(seconds) = cluster.validity_s {
         let now = SystemClock.wall();

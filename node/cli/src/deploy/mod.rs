@@ -14,6 +14,7 @@ pub(super) mod setup;
 mod sites;
 mod unit;
 
+pub(crate) use self::bundle::sha256;
 pub(crate) use self::sites::WITNESS;
 
 use std::io::Write as _;

@@ -11,7 +11,8 @@ use clinch_types::{NodeId, RegionId};
 use toml::Table;
 
 use super::ports::Place;
-use super::{CLIENT, LocalOptions, Regions};
+use super::{CLIENT, LocalOptions, Regions, token};
+use crate::deploy::folder::ADMIN_TOKEN;
 use clinch_server::NodeConfig;
 use clinch_server::internal::certificates::{ensure_authority, ensure_client, ensure_node};
 use clinch_server::internal::file::{Settings, merge, parse};
@@ -72,7 +73,7 @@ pub(crate) fn claim(dir: &Path, kind: Kind) -> anyhow::Result<()> {
         dir.display()
     );
     ensure!(
-        names.is_empty() || has("certs") || has(own),
+        names.is_empty() || has("certs") || has(own) || has(ADMIN_TOKEN),
         "folder {} is not empty and was not created by clinch: give another one with --dir",
         dir.display()
     );
@@ -192,6 +193,9 @@ fn node_config(
         table.insert("region".into(), i64::from(regions.region_of(node).0).into());
     }
     merge(&mut table, &options.settings);
+    if let Some(admin) = token::read(&options.dir)? {
+        token::add(&mut table, &admin);
+    }
     let settings = Settings::of(table.clone())
         .map_err(anyhow::Error::new)
         .and_then(Settings::validate)

@@ -13,6 +13,7 @@ pub(super) mod process;
 pub(super) mod ready;
 mod regions;
 pub(super) mod reservation;
+mod token;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -38,6 +39,7 @@ use process::{Process, Signal};
 pub use regions::Regions;
 pub(crate) use regions::round_trip;
 use reservation::PortReservation;
+pub(crate) use token::{require_token, token_file};
 
 /// Maximum number of nodes in a local cluster: their gateway ports must stay below their QUIC ports.
 pub const NODES_MAX: u32 = 100;
@@ -96,6 +98,8 @@ impl LocalOptions {
 pub struct LocalCluster {
     options: LocalOptions,
     nodes: BTreeMap<NodeId, LocalNode>,
+    /// The admin token in its folder, if there is one.
+    pub(crate) token: Option<String>,
 }
 
 struct LocalNode {
@@ -176,7 +180,12 @@ impl LocalCluster {
                 (id, node)
             })
             .collect();
-        let cluster = Self { options, nodes };
+        let token = token::read(&options.dir)?;
+        let cluster = Self {
+            options,
+            nodes,
+            token,
+        };
         for node in cluster.nodes().into_iter().take(count as usize) {
             cluster.restart(node)?;
         }
@@ -398,7 +407,7 @@ impl LocalCluster {
     /// When there is no such node.
     pub fn http(&self, node: NodeId) -> anyhow::Result<HttpClient> {
         let gateway = format!("http://{}", self.node(node)?.gateway);
-        Ok(HttpClient::new(&gateway, None, CALL_MAX))
+        Ok(HttpClient::new(&gateway, self.token.clone(), CALL_MAX))
     }
 
     /// The configuration of a QUIC client that knows all nodes.
@@ -428,7 +437,7 @@ impl LocalCluster {
     pub async fn status(&self) -> anyhow::Result<Value> {
         let (gateways, mut problem) = (self.gateways(), anyhow::anyhow!("no node runs"));
         for node in self.pids().into_keys() {
-            let client = HttpClient::new(&gateways[&node], None, ASK_MAX);
+            let client = HttpClient::new(&gateways[&node], self.token.clone(), ASK_MAX);
             match client.request(http::Method::GET, "/cluster", None).await {
                 Ok(status) => return Ok(status),
                 Err(error) => problem = error.into(),

@@ -36,6 +36,8 @@ pub(crate) struct Supervisor {
     program: Program,
     serverless: Option<String>,
     is_json: bool,
+    /// An admin token, if the gateways require one.
+    token: Option<String>,
     runners: Vec<Runner>,
 }
 
@@ -91,6 +93,7 @@ impl Supervisor {
             program: program.clone(),
             serverless,
             is_json,
+            token: None,
             runners: runners
                 .map(|(node, gateway)| Runner {
                     node,
@@ -101,13 +104,18 @@ impl Supervisor {
         }
     }
 
+    /// For gateways that require this admin token. The runners get it, too.
+    pub(crate) fn with_token(self, token: Option<String>) -> Self {
+        Self { token, ..self }
+    }
+
     /// Starts the processes, and returns when they have connected, one has ended, or a while has passed. Returns the names of all
     /// TypeScript actors. Call it on the main thread.
     pub(crate) async fn start(&self) -> Outcome<Vec<String>> {
         let Some(first) = self.runners.first() else {
             return Ok(Vec::new());
         };
-        let client = HttpClient::new(&first.gateway, None, CONNECT_MAX);
+        let client = HttpClient::new(&first.gateway, self.token.clone(), CONNECT_MAX);
         if let Some(url) = &self.serverless {
             let settings = json!({ "serverless": { "url": url } });
             client
@@ -167,6 +175,7 @@ impl Supervisor {
     fn spawn(&self, runner: &Runner) -> Outcome<Arc<Process>> {
         let mut command = self.program.command(&runner.gateway)?;
         super::variables::replace_local_engine(&mut command, &runner.gateway);
+        command.envs(self.token.as_ref().map(|token| ("RIVET_TOKEN", token)));
         if self.is_json {
             command.stdout(std::io::stderr());
         }
@@ -263,7 +272,7 @@ impl Supervisor {
     /// The connected runners. A gateway with tokens does not say.
     async fn listed(&self) -> Option<Vec<RunnerView>> {
         for runner in &self.runners {
-            let client = HttpClient::new(&runner.gateway, None, CONNECT_MAX);
+            let client = HttpClient::new(&runner.gateway, self.token.clone(), CONNECT_MAX);
             if let Ok(listed) = client.get::<RunnerList>("/runners").await {
                 return Some(listed.value.runners);
             }

@@ -72,7 +72,8 @@ pub struct NodeConfig {
     /// Limits and timeouts of the gateway.
     #[serde(default)]
     pub http: clinch_gateway::GatewayConfig,
-    /// Allow a gateway without tokens on addresses other than loopback. Default: false.
+    /// Let a gateway without tokens serve anybody: on addresses other than loopback, behind a proxy, or mounted in another server.
+    /// Default: false.
     #[serde(default)]
     pub insecure: bool,
     /// Include the causes of internal errors in responses, for development. Otherwise only the log has them. Default:

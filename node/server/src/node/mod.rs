@@ -104,6 +104,7 @@ pub struct Node {
     parts: Parts,
     gateways: Vec<SocketAddr>,
     http: GatewayConfig,
+    insecure: bool,
     stop_delay: Duration,
     address: SocketAddr,
     /// The tasks, in the order in which they are stopped: gateway, shards and control group, network.
@@ -458,6 +459,7 @@ impl Node {
             parts,
             gateways: gateways.addresses.clone(),
             http: config.http.clone(),
+            insecure: config.insecure,
             stop_delay: Duration::from_millis(tuning.http.stop_delay_ms),
             address,
             door: Tasks::default(),
@@ -510,14 +512,18 @@ impl Node {
     /// with `Router::nest("/api/actors", node.router())`. Clients use that path as the address of the gateway.
     ///
     /// The router has the settings in `http` of the configuration, except those for addresses and connections (`cert`,
-    /// `max-connections`, `max-requests-per-second-..`, `max-in-flight-per-actor`). Tokens protect it in the same way
-    /// as the gateway's own ports. Its sockets close when the node stops. From then on it answers 503.
+    /// `max-connections`, `max-requests-per-second-..`, `max-in-flight-per-actor`). Its sockets close when the node
+    /// stops. From then on it answers 503.
+    ///
+    /// Tokens protect it in the same way as the gateway's own ports. It cannot know where the server listens, so while the node has
+    /// no tokens it answers 403, unless [`NodeConfig::insecure`] is set.
     pub fn router(&self) -> clinch_gateway::Router {
         let (stop, tracker) = (self.door.stop().clone(), self.door.tracker().clone());
         let (router, gateway) = clinch_gateway::embedded(
             self.parts.memory.clone(),
             self.parts.backend.clone(),
             self.http.clone(),
+            clinch_gateway::Audience::Nobody.unless(self.insecure),
             stop,
             tracker,
         );

@@ -1,5 +1,7 @@
-//! What each route answers to each kind of token, and to a dry run that it lacks.
+//! What each route answers to each kind of token, also on a mounted router, and to a dry run that it lacks.
 
+use clinch::Settings;
+use clinch::prelude::{Registry, RunNode as _};
 use clinch_test_support::{HttpRequest, HttpResponse};
 
 use super::{User, start};
@@ -13,15 +15,37 @@ async fn send(nodes: &Nodes, request: HttpRequest) -> HttpResponse {
     request.send_to(("127.0.0.1", nodes.port(1))).await.unwrap()
 }
 
-async fn check_column(nodes: &Nodes, column: usize, complete: impl Fn(HttpRequest) -> HttpRequest) {
-    for line in MATRIX.lines().filter(|line| !line.starts_with('#')) {
+/// With tokens, it makes no difference from where a request comes.
+fn from_anywhere(request: HttpRequest, number: usize) -> HttpRequest {
+    match number % 5 {
+        0 => request,
+        1 => request.header("origin", "https://page.example"),
+        2 => request.header("origin", "null"),
+        3 => request.host("gateway.example"),
+        _ => request.header("x-forwarded-for", "192.0.2.1"),
+    }
+}
+
+/// `mount` is the path of a mounted router. Its node has other actor types, so only its refusals are compared.
+async fn check_column(
+    nodes: &Nodes,
+    mount: &str,
+    column: usize,
+    complete: impl Fn(HttpRequest) -> HttpRequest,
+) {
+    let is_refusal = |status: &str| matches!(status, "401" | "403");
+    for (number, line) in MATRIX.lines().filter(|line| !line.starts_with('#')).enumerate() {
         let cells = Vec::from_iter(line.split(' '));
-        let request = HttpRequest::new(cells[10], &cells[11].replace("ACTOR", NO_ACTOR));
+        let path = format!("{mount}{}", cells[11].replace("ACTOR", NO_ACTOR));
+        let request = from_anywhere(
+            HttpRequest::new(cells[10], &path),
+            if column < 2 { 0 } else { number + column },
+        );
         let answer = send(nodes, complete(request)).await;
-        assert_eq!(
-            answer.status.as_str(),
-            cells[column],
-            "column {column} of {line}: {}",
+        let (status, expected) = (answer.status.as_str(), cells[column]);
+        assert!(
+            status == expected || !(mount.is_empty() || is_refusal(status) || is_refusal(expected)),
+            "column {column} of {line}: {status} {}",
             answer.text()
         );
     }
@@ -53,18 +77,40 @@ fn closed_operations(user: &User, actor: &str) -> Vec<(String, String)> {
 #[tokio::test]
 async fn each_route_answers_each_token_as_the_matrix_says() {
     let nodes = Nodes::new();
-    let _node = start(&nodes, 1, "cluster.replicas = 1");
-    check_column(&nodes, 0, |request| request).await;
-    check_column(&nodes, 1, |request| {
+    // Without `insecure`, a foreign page would get 403 on each route.
+    let _node = start(&nodes, 1, "insecure = true\ncluster.replicas = 1");
+    check_column(&nodes, "", 0, |request| request).await;
+    check_column(&nodes, "", 1, |request| {
         request.header("origin", "http://page.example")
     })
     .await;
+    check_tokens(&nodes, "").await;
+}
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mounted_router_refuses_everybody_without_tokens_and_then_as_the_matrix_says() {
+    let nodes = Nodes::new();
+    let settings = Settings::load(nodes.configure(1, "cluster.replicas = 1")).unwrap();
+    let builder = Registry::new()
+        .node_from(settings)
+        .routes(|node| axum::Router::new().nest_service("/api", node.router()));
+    let node = builder.start().await.unwrap();
+    nodes.wait_for(1, "/ready?shards=all", 200, "ready");
+    for (method, path) in closed_operations(&User::new(nodes.gateway(1), ""), NO_ACTOR) {
+        let answer = send(&nodes, HttpRequest::new(&method, &format!("/api{path}"))).await;
+        assert_eq!(answer.status, 403, "{method} {path}");
+    }
+    check_tokens(&nodes, "/api").await;
+    node.stop().await;
+}
+
+/// Closes the gateway, and tries each kind of token.
+async fn check_tokens(nodes: &Nodes, mount: &str) {
     let first = User::new(nodes.gateway(1), "").run("tokens create --kind admin");
     let admin = User::new(nodes.gateway(1), &first);
     admin.run("namespaces create other");
-    check_column(&nodes, 2, |request| request).await;
-    check_column(&nodes, 3, |request| request.token("wrong")).await;
+    check_column(nodes, mount, 2, |request| request).await;
+    check_column(nodes, mount, 3, |request| request.token("wrong")).await;
     let kinds = [
         "metrics",
         "publishable --all-namespaces",
@@ -75,11 +121,11 @@ async fn each_route_answers_each_token_as_the_matrix_says() {
     ];
     for (column, kind) in (4..).zip(kinds) {
         let token = admin.run(&format!("tokens create --kind {kind}"));
-        check_column(&nodes, column, |request| request.token(token.trim())).await;
+        check_column(nodes, mount, column, |request| request.token(token.trim())).await;
     }
     // Also the routes that are newer than the matrix.
     for (method, path) in closed_operations(&admin, NO_ACTOR) {
-        let answer = send(&nodes, HttpRequest::new(&method, &path)).await;
+        let answer = send(nodes, HttpRequest::new(&method, &format!("{mount}{path}"))).await;
         assert_eq!(answer.status, 401, "{method} {path}");
     }
 }

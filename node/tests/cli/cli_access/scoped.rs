@@ -331,7 +331,7 @@ fn scoped_token_gets_no_further_by_key_by_namespace_or_through_the_inspector() {
     let mut slow = std::net::TcpStream::connect(("127.0.0.1", nodes.port(1))).unwrap();
     slow.set_read_timeout(Some(PATIENCE)).unwrap();
     let (target, token) = (path("default", "counter/action/increment", "a"), &holder.token);
-    let headers = "host: x\r\nconnection: close\r\nexpect: 100-continue\r\ncontent-length: 12";
+    let headers = "host: localhost\r\nconnection: close\r\nexpect: 100-continue\r\ncontent-length: 12";
     write!(
         slow,
         "POST {target}&rvt-token={token} HTTP/1.1\r\n{headers}\r\n\r\n"

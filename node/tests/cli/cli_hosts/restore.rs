@@ -84,11 +84,18 @@ fn acknowledged(reader: &Reader, host: usize) -> Vec<u64> {
 /// The cluster at this port of a host has exactly what the writers had done at the time of a cut.
 fn assert_has_cut(reader: &Reader, host: usize, port: u16, cut: &Value) {
     let at = cut["at"].as_u64().unwrap();
+    // A test restore has a token of its own.
+    let sign_in = if port == 7000 {
+        command(reader, "trial/admin-token")
+    } else {
+        String::new()
+    };
     for writer in 1..=3 {
         let turns_with = |entry: &str| -> BTreeSet<u64> {
             let of_actor = |actor| {
                 let url = url(port, "list", &format!("{writer}-{actor}"));
-                let listed = reader.run(host, &format!(r#"{CALL} {url} -d '{{"args":["{entry}"]}}'"#));
+                let call = format!(r#"{CALL} {url} -d '{{"args":["{entry}"]}}'"#);
+                let listed = reader.run(host, &format!("{sign_in}\n{call}"));
                 let mut listed: Value = serde_json::from_str(&listed).unwrap();
                 serde_json::from_value::<Vec<(String, u64)>>(listed["output"].take()).unwrap()
             };

@@ -233,7 +233,7 @@ async fn a_turn_that_blocks_its_thread_does_not_stop_the_rest_of_its_node() {
         }
         let mut stream = TcpStream::connect(gateway).unwrap();
         stream
-            .write_all(b"GET /health HTTP/1.1\r\nhost: n\r\nconnection: close\r\n\r\n")
+            .write_all(b"GET /health HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
             .unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).unwrap();

@@ -347,7 +347,7 @@ async fn a_data_directory_belongs_to_one_node_and_one_process() {
 /// Builds a raw HTTP request with any body.
 fn post(path: &str, headers: &str, body: &[u8]) -> Vec<u8> {
     let head = format!(
-        "POST {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {}\r\n{headers}\r\n",
+        "POST {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: {}\r\n{headers}\r\n",
         body.len()
     );
     [head.as_bytes(), body].concat()
@@ -443,7 +443,7 @@ async fn gateway_refuses_malformed_requests_and_keeps_serving() {
     let (status, _) = http(
         to,
         format!(
-            "GET / HTTP/1.1\r\nhost: x\r\nx-long: {}\r\n\r\n",
+            "GET / HTTP/1.1\r\nhost: localhost\r\nx-long: {}\r\n\r\n",
             "h".repeat(100_000)
         )
         .as_bytes(),
@@ -502,7 +502,7 @@ async fn the_gateway_wants_a_token_that_allows_enough() {
     assert_eq!(runs("token"), 3);
     let get = |path: &str, token: &str| {
         format!(
-            "GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{}\r\n",
+            "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{}\r\n",
             bearer(token)
         )
         .into_bytes()

@@ -34,11 +34,36 @@ impl Loud {
 
 const QUERY: &str = "rvt-namespace=default&rvt-method=getOrCreate&rvt-runner=r&rvt-key=a";
 
+async fn start_insecure(dir: &std::path::Path) -> clinch::Node {
+    let mut config = NodeConfig::embedded(dir).unwrap();
+    config.insecure = true;
+    let node = Registry::new()
+        .actor::<Loud>()
+        .node(config)
+        .start()
+        .await
+        .unwrap();
+    node.ready(PATIENCE).await.unwrap();
+    node
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mounted_gateway_without_tokens_serves_nobody() {
+    let node = Registry::new().actor::<Loud>().start_local().await.unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, router) = (listener.local_addr().unwrap(), node.router());
+    let server = tokio::spawn(async move { axum::serve(listener, router).await });
+    let request = HttpRequest::post("/cluster/tokens", r#"{"kind":"admin"}"#);
+    let (status, said) = fetch(address, request).await;
+    assert!(status == 403 && said.contains("insecure = true"), "{said}");
+    server.abort();
+    node.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_gateway_is_a_router_inside_of_another_server_with_its_sockets() {
     let dir = tempfile::tempdir().unwrap();
-    let registry = || Registry::new().actor::<Loud>();
-    let node = registry().start_in(dir.path()).await.unwrap();
+    let node = start_insecure(dir.path()).await;
     let app = Router::new()
         .route("/", get(|| async { "the application" }))
         .nest_service("/api/actors", node.router());
@@ -58,7 +83,7 @@ async fn the_gateway_is_a_router_inside_of_another_server_with_its_sockets() {
 
     let mut socket = TcpStream::connect(address).await.unwrap();
     let head = format!(
-        "GET /api/actors/gateway/loud/websocket?{QUERY} HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\nupgrade: websocket\r\n\
+        "GET /api/actors/gateway/loud/websocket?{QUERY} HTTP/1.1\r\nhost: localhost\r\nconnection: upgrade\r\nupgrade: websocket\r\n\
          sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
     );
     socket.write_all(head.as_bytes()).await.unwrap();
@@ -83,7 +108,8 @@ async fn the_gateway_is_a_router_inside_of_another_server_with_its_sockets() {
     .expect("the end of the socket");
     assert_eq!(get("/").await.0, 200);
     assert_eq!(get("/api/actors/health").await.0, 503);
-    let next = registry()
+    let next = Registry::new()
+        .actor::<Loud>()
         .start_in(dir.path())
         .await
         .expect("the data directory is free");
@@ -94,11 +120,7 @@ async fn the_gateway_is_a_router_inside_of_another_server_with_its_sockets() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_serves_while_a_program_keeps_only_its_router() {
     let dir = tempfile::tempdir().unwrap();
-    let node = Registry::new()
-        .actor::<Loud>()
-        .start_in(dir.path())
-        .await
-        .unwrap();
+    let node = start_insecure(dir.path()).await;
     let router = node.router();
     drop(node);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

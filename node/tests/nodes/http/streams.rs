@@ -137,7 +137,7 @@ impl Wire {
         let mut socket = TcpStream::connect(gateway).await.unwrap();
         let head = format!(
             "{method} /gateway/pipe/request/{path}?rvt-namespace=default&rvt-method=getOrCreate&rvt-runner=r&rvt-key={key} \
-             HTTP/1.1\r\nhost: x\r\n{headers}\r\n"
+             HTTP/1.1\r\nhost: localhost\r\n{headers}\r\n"
         );
         socket.write_all(head.as_bytes()).await.unwrap();
         let heard = Vec::new();

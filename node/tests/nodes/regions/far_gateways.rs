@@ -126,7 +126,7 @@ async fn uploads_to_another_region_wait_while_256_mib_may_be_unread() {
     let uploads = (0..36).map(|key| async move {
         let head = format!(
             "PUT /gateway/slowSink/request/x?rvt-namespace=default&rvt-method=getOrCreate&rvt-runner=r&rvt-key={key} HTTP/1.1\r\n\
-             host: x\r\ntransfer-encoding: chunked\r\nconnection: close\r\n\r\n{BYTES:x}\r\n"
+             host: localhost\r\ntransfer-encoding: chunked\r\nconnection: close\r\n\r\n{BYTES:x}\r\n"
         );
         let request = [head.as_bytes(), &vec![b'x'; BYTES], b"\r\n0\r\n\r\n"].concat();
         assert_eq!(http(gateway, &request).await, (200, BYTES.to_string()));

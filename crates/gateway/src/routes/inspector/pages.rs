@@ -14,6 +14,7 @@ use http::header::{
 use http::{HeaderMap, StatusCode};
 
 use crate::backend::Scope;
+use crate::http::cors;
 use crate::http::error::HttpError;
 use crate::http::response::{TEXT, respond};
 use crate::state::Gateway;
@@ -94,7 +95,7 @@ fn needs_sandbox(gateway: &Gateway, request: &HeaderMap) -> bool {
     ];
     !request.contains_key("sec-fetch-dest")
         && !of_proxy.iter().any(|name| request.contains_key(*name))
-        && gateway.config.allowed_origins.is_empty()
+        && !cors::is_exclusive(&gateway.config.allowed_origins)
         && gateway.backend.authorize(None, Scope::Admin, None).is_err()
 }
 

@@ -5,7 +5,7 @@ import axe from "axe-core";
 import { chromium } from "playwright-core";
 import { ADMIN, PATIENCE_MS, dir, gateway } from "./nodes.mjs";
 
-/** A name of this machine that the browser takes for another machine. */
+/** A name of this machine that the browser takes for another machine, as it does the names below it. */
 export const REMOTE = "gateway.test";
 export const shots = process.env.SHOTS ?? dir;
 const [WIDE, PHONE] = [1280, 390];
@@ -13,7 +13,7 @@ const [WIDE, PHONE] = [1280, 390];
 export const launch = () =>
 	chromium.launch({
 		executablePath: process.env.CHROMIUM || "/usr/bin/chromium",
-		args: ["--disable-gpu", "--no-first-run", "--disable-background-networking", "--no-proxy-server", `--host-resolver-rules=MAP ${REMOTE} 127.0.0.1`],
+		args: ["--disable-gpu", "--no-first-run", "--disable-background-networking", "--no-proxy-server", `--host-resolver-rules=MAP ${REMOTE} 127.0.0.1, MAP *.${REMOTE} 127.0.0.1`],
 	});
 
 export async function signIn(page, token) {

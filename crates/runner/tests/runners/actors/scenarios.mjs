@@ -148,6 +148,7 @@ export async function buildActors({ actor, queue, UserError, load }) {
 				};
 				return new Response(new ReadableStream({ start }), { headers: { "content-type": "text/event-stream" } });
 			}
+			if (pathname === "/cookies") return new Response(searchParams.get("body"), { headers: searchParams.getAll("set").map((cookie) => ["set-cookie", cookie]) });
 			if (pathname === "/download") {
 				const pieces = Array.from({ length: Number(searchParams.get("pieces")) }, (_, index) => Buffer.alloc(100_000, index));
 				return new Response(ReadableStream.from(pieces));

@@ -97,7 +97,8 @@ export class Cluster {
 				const said = JSON.parse(line);
 				if (said.ready) {
 					const nodes = said.nodes ?? [{ node: 1, gateway: said.gateways[0], pid: said.pid }];
-					this.nodes = nodes.map(({ node, gateway, pid }) => ({ id: node, gateway: new Gateway(gateway), process: new Process(pid) }));
+					const token = said.tokenFile && readFileSync(said.tokenFile, "utf8").trim();
+					this.nodes = nodes.map(({ node, gateway, pid }) => ({ id: node, gateway: new Gateway(gateway, { token }), process: new Process(pid) }));
 					resolve();
 				}
 				for (const { node, pid } of said.runners ?? (said.runner ? [said.runner] : [])) {
@@ -124,7 +125,7 @@ export class Cluster {
 
 	/** Runs a command of `clinch` that must succeed, and returns what it has printed. */
 	async command(...args) {
-		const all = [...args.map(String), "--gateway", this.gateway.url];
+		const all = [...args.map(String), "--gateway", this.gateway.url, ...(this.gateway.token ? ["--token", this.gateway.token] : [])];
 		return (await promisify(execFile)(this.clinch, all, { cwd: this.dir, env: ENVIRONMENT, timeout: PATIENCE_MS })).stdout;
 	}
 

@@ -40,6 +40,15 @@ const scenarios = {
 		assert.ok((await reader.read()).done, "the response goes on after its end");
 	},
 
+	async "a response keeps each of its cookies, in their order"({ cluster }) {
+		const cookies = ["a=0; Expires=Wed, 21 Oct 2015 07:28:00 GMT", ...Array.from({ length: 11 }, (_, index) => `a=${index + 1}; HttpOnly`)];
+		const query = new URLSearchParams(cookies.map((cookie) => ["set", cookie]));
+		for (const [gateway, body] of [[cluster.node(1).gateway, ""], [cluster.gateway, "&body=streamed"]]) {
+			const response = await gateway.fetch(gateway.path("streams", unique(), `request/cookies?${query}${body}`));
+			assert.equal(response.headers.getSetCookie(), cookies, "the cookies");
+		}
+	},
+
 	async "a response of 5 MB is streamed"({ cluster }) {
 		const expected = sha256(Buffer.concat(Array.from({ length: 50 }, (_, index) => Buffer.alloc(100_000, index))));
 		for (const gateway of [cluster.node(1).gateway, cluster.gateway]) {
@@ -100,8 +109,8 @@ const scenarios = {
 		await socket.next((message) => message.includes("count\x07"));
 		await gateway.call("counter", key, "increment", 1);
 		await socket.next((message) => message.includes("count\x08"));
-		const ofPage = await Socket.open(gateway, path, { origin: "https://page.example" });
-		assert.match((await ofPage.untilClosed()).reason, /forbidden/, "the reason for a page");
+		const ofPage = await Socket.open(gateway, path, { origin: "https://page.example" }).catch((error) => error.message);
+		assert.match(ofPage, /403/, "the answer for a page");
 	},
 
 	async "`actors call --pool` creates an actor in that pool"(t) {

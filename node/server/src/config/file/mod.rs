@@ -178,6 +178,13 @@ pub fn read(path: &Path) -> anyhow::Result<Settings> {
     assemble(&text::decode(&bytes)?, &folder, &variables::of_this_process()?)
 }
 
+/// The settings of a table, with the `CLINCH_*` variables of this process, except those for the `kept` settings.
+pub fn with_variables(table: &Table, kept: &[&str]) -> anyhow::Result<Settings> {
+    let mut environment = variables::of_this_process()?;
+    environment.retain(|name, _| kept.iter().all(|path| variable(path) != *name));
+    assemble(&table.to_string(), Path::new("/"), &environment)
+}
+
 /// Builds the settings from the text of a file in `folder` and from variables.
 pub(crate) fn assemble(
     text: &str,
