@@ -1,7 +1,7 @@
 //! Bundles the ES modules of the preload into the one file that ships, with the esbuild that the runners' tests pin. Needs npm.
 //!
 //! Invariant: the names of methods stay and lines are short, so that stack traces can be read.
-//! Not here: the limit of its size (`node/cli/src/runner/variables.rs`).
+//! Not here: how it gets into a process (`node/cli/src/runner/variables.rs`).
 
 use std::path::Path;
 use std::process::Command;

@@ -89,7 +89,7 @@ impl Program {
             command.env("RIVET_PUBLIC_ENDPOINT", format!("{scheme}://{rest}"));
         }
         if !self.no_preload {
-            variables::add_preload(&mut command);
+            variables::add_preload(&mut command, clinch_runner::PRELOAD);
         }
         Ok(command)
     }

@@ -8,12 +8,10 @@ use std::path::Path;
 use std::process::Command;
 
 use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 
-// Linux allows 128 KiB for one variable. The rest is for the user's own options.
-const _: () = assert!(
-    clinch_runner::PRELOAD.len() / 3 * 4 < 124 << 10,
-    "the preload is too large for NODE_OPTIONS: remove code"
-);
+/// Bytes of the preload in one variable. Linux allows 128 KiB, and base64 adds a third. A multiple of 3 needs no padding.
+const PART_BYTES: usize = 48 << 10;
 
 /// The variables besides the endpoints that choose a cluster, or a part of it.
 const OF_OTHER_CLUSTER: [&str; 7] = [
@@ -28,33 +26,28 @@ const OF_OTHER_CLUSTER: [&str; 7] = [
 
 /// As a URL a module needs no file, which another user could replace.
 fn url_of(module: &str) -> String {
-    let encoded = base64::engine::general_purpose::STANDARD.encode(module);
-    format!("data:text/javascript;base64,{encoded}")
+    format!("data:text/javascript;base64,{}", STANDARD.encode(module))
 }
 
-/// Makes Node.js, Bun and Deno load the preload.
-pub(super) fn add_preload(command: &mut Command) {
-    // The name keeps the URL out of stack traces.
-    let preload = url_of(&format!(
-        "{}//# sourceURL=clinch-preload.mjs",
-        clinch_runner::PRELOAD
-    ));
-    let (import, last) = match may_run_deno(command) {
-        // Deno obeys only `--require`, where Node.js takes no URL. Node.js stops reading at a word that is no option, and the variable
-        // has no room for a second copy.
-        true => (
-            url_of(r"await import(/data:\S+/.exec(process.env.BUN_OPTIONS)[0])"),
-            format!(" deno --require {preload}"),
-        ),
-        false => (preload.clone(), String::new()),
+/// Makes Node.js, Bun and Deno load a module of any size before the program.
+pub(super) fn add_preload(command: &mut Command, module: &str) {
+    // The loader stops at the empty part, also if further ones are inherited.
+    for (number, part) in module.as_bytes().chunks(PART_BYTES).chain([&[][..]]).enumerate() {
+        command.env(format!("CLINCH_PRELOAD_{number}"), STANDARD.encode(part));
+    }
+    let loader = url_of(include_str!("loader.mjs"));
+    // Deno obeys only `--require`, where Node.js takes no URL. Node.js stops reading at a word that is no option.
+    let for_deno = match may_run_deno(command) {
+        true => format!(" deno --require {loader}"),
+        false => String::new(),
     };
     for (name, first, last) in [
-        ("NODE_OPTIONS", format!("--import={import}"), &*last),
-        ("BUN_OPTIONS", format!("--preload={preload}"), ""),
+        ("NODE_OPTIONS", format!("--import={loader}"), &*for_deno),
+        ("BUN_OPTIONS", format!("--preload={loader}"), ""),
     ] {
         let inherited = std::env::var_os(name).unwrap_or_default();
         // One `clinch runner` may start another.
-        if !inherited.to_string_lossy().contains(&preload) {
+        if !inherited.to_string_lossy().contains(&loader) {
             let parts: [OsString; 3] = [format!("{first} ").into(), inherited, last.into()];
             command.env(name, OsString::from_iter(parts));
         }
@@ -140,4 +133,23 @@ pub(super) fn isolate_tests(command: &mut Command, endpoint: &str) {
     let mut options = OsString::from(format!("--import={} ", url_of(include_str!("setup-test.mjs"))));
     options.extend(rest.or_else(|| std::env::var_os("NODE_OPTIONS")));
     command.env("NODE_OPTIONS", options);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_preload_comes_whole_in_variables_that_linux_allows() {
+        let (module, mut command) = ("// a line\n".repeat(30_000), Command::new("node"));
+        add_preload(&mut command, &module);
+        let value_of = |name: String| {
+            let (_, value) = command.get_envs().find(|(set, _)| **set == *name)?;
+            value?.to_str()
+        };
+        let parts = Vec::from_iter((0..100).map_while(|number| value_of(format!("CLINCH_PRELOAD_{number}"))));
+        assert!(parts.iter().all(|part| part.len() < 100 << 10));
+        assert_eq!(parts.last(), Some(&""));
+        assert_eq!(STANDARD.decode(parts.concat()).unwrap(), module.as_bytes());
+    }
 }

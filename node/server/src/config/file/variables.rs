@@ -218,7 +218,8 @@ fn unread(environment: impl Iterator<Item = (OsString, OsString)>) -> Vec<(Strin
     let known: Vec<&str> = known.iter().map(String::as_str).chain(OTHERS).collect();
     let ours = environment.filter_map(|(name, value)| {
         let name = name.into_string().ok()?;
-        let is_ours = name.to_ascii_uppercase().starts_with("CLINCH_");
+        let is_ours =
+            name.to_ascii_uppercase().starts_with("CLINCH_") && !name.starts_with("CLINCH_PRELOAD_");
         (is_ours && !known.contains(&name.as_str()) && !is_of_kubernetes(&name, &value.to_string_lossy()))
             .then_some(name)
     });
