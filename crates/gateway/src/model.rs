@@ -47,6 +47,9 @@ pub enum RunnerState {
 pub struct PoolView {
     pub name: String,
     pub drain_on_version_upgrade: bool,
+    pub allow_plain: bool,
+    /// Whether an upgrade has set `allow_plain`, and not an operator.
+    pub allowed_at_upgrade: bool,
     pub serverless: Option<ServerlessView>,
     pub runners: usize,
     pub actors: u64,

@@ -122,6 +122,9 @@ export async function restartCluster() {
   const { lines } = node;
   const ended = node.ended.then(() => assert.fail(`Clinch ended: ${lines.join("\n")}`));
   await limited(Promise.race([once(node.stdout, "data"), ended]), PROCESS_MS, () => `Clinch did not start: ${lines}`);
+  // The controls are plain runners.
+  const allowed = await fetch(`http://127.0.0.1:${PORT}/pools/default`, { method: "PUT", body: '{"allow_plain":true}' });
+  assert.ok(allowed.ok, await allowed.text());
 }
 
 /** @type {(check: (text: string) => boolean) => Promise<string>} Resolves with the first line from now on that passes a check. */

@@ -34,17 +34,6 @@ const RENAMED_FIELD = importOption(`
     },
   });`);
 
-export async function renamedFieldMakesPlain() {
-  const runner = await connectRunner(`${RENAMED_FIELD} ${PRELOAD}`);
-  try {
-    await client.callee.getOrCreate(["with a renamed field"]).read();
-    assert.ok(!(await isListedAsDurable()));
-    assert.match(runner.lines.join(), /NOT durable, because its RivetKit keeps the state/);
-  } finally {
-    await kill(runner);
-  }
-}
-
 export const loading = {
   async "a version that does not fit is refused in one sentence"() {
     const runner = startRunner(`${OTHER_VERSION} ${PRELOAD}`);
@@ -52,6 +41,11 @@ export const loading = {
     const sentences = runner.lines.filter((text) => text.startsWith("clinch:"));
     assert.equal(sentences.length, 1);
     assert.match(sentences[0], /requestSaveAndWait.*3\.0\.0 or 2\.3\.19.*--no-preload/);
+  },
+  async "a version that keeps its state elsewhere is refused"() {
+    const runner = startRunner(`${RENAMED_FIELD} ${PRELOAD}`);
+    assert.equal((await runner.ended)[0], 1);
+    assert.match(runner.lines.join(), /because it keeps the state.*--no-preload/);
   },
   async "a version whose KV cannot be wrapped is refused"() {
     const runner = startRunner(`${otherVersion("delete native.Kv")} ${PRELOAD}`);

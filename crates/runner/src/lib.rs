@@ -50,6 +50,8 @@ pub use eviction::Eviction;
 pub use inspect::StoredActor;
 pub use inspect::file::DatabaseFile;
 pub use inspect::retry::RetryPlan;
+pub use pools::plain::{Plain, PlainRunners};
+pub use pools::unknown::UnknownPools;
 pub use pools::{Pool, Pools, Serverless, check_pool_name};
 pub use protocol::{Close, Frame, Headers, bare};
 pub use runners::{ActionCodec, ClusterView, NODE_STOP_MAX, Parts, Runners};
@@ -58,7 +60,7 @@ pub use storage::{DEFAULT_POOL, HostedDatabase, creation_input, import};
 pub use tunnel::WINDOW;
 
 /// What a user must know when a runner connects without the preload.
-pub const PLAIN_WARNING: &str = "a runner is not durable: a crash can lose answered changes of `c.state`. It needs the preload of \
+const PLAIN_WARNING: &str = "a runner is not durable: a crash can lose answered changes of `c.state`. It needs the preload of \
     `clinch runner -- COMMAND`, and RivetKit 2.3.19 or 3.0.0 on Node.js, Bun or Deno. Elsewhere, await \
     `c.saveState({ immediate: true })` before each reply";
 

@@ -51,6 +51,8 @@ pub trait ClusterView: Send + Sync + 'static {
     fn admit_runners(&self) -> BoxFuture<'_, Result<(), ActorError>>;
     /// The time before which every key was read as escaped, if this node knows it.
     fn literal_keys_since(&self) -> Option<WallMs>;
+    /// Whether the cluster has the newest layout, so that its upgrade is over.
+    fn has_newest_layout(&self) -> bool;
     /// Whether any node has a Rust actor type of this name.
     fn has_rust_type(&self, name: &str) -> bool;
     /// Whether an operator has drained this node.

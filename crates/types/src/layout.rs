@@ -18,6 +18,7 @@ pub const OFF_BEFORE_NEWEST: &[&str] = &[
     "stored subjects of connections",
     "erasing of overwritten values from backups",
     "undoing of the losers of races",
+    "refusal of plain runners",
     "listing of failed schedules",
     "expiry of failed sends",
 ];

@@ -78,7 +78,8 @@ pub(crate) async fn connect(
     is_durable: bool,
 ) -> Option<Socket> {
     let url = format!(
-        "ws://localhost/envoys/connect?protocol_version=8&namespace={namespace}&pool_name=default&envoy_key={key}"
+        "ws://localhost/envoys/connect?protocol_version=8&namespace={namespace}&pool_name=default&envoy_key={key}&plain={}",
+        !is_durable
     );
     let (mut socket, _) = client_async(url, pipe).await.ok()?;
     socket.send(wire::hello(NAME, is_durable).0.into()).await.ok()?;

@@ -13,7 +13,9 @@ mod state_edit;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use clinch_runner::{Headers, HostedActor, Runners, SKIP_READY_WAIT, check_pool_name, creation_input};
+use clinch_runner::{
+    Headers, HostedActor, Runners, SKIP_READY_WAIT, UnknownPools, check_pool_name, creation_input,
+};
 use clinch_types::{ActorId, CallError, CreateSpec, Target, code, group, hosted};
 use http::{HeaderMap, HeaderName};
 
@@ -113,7 +115,8 @@ pub(crate) async fn of_target<'a>(
             let create = spec
                 .zip(create.as_ref())
                 .map(|(spec, create)| creation(spec, create));
-            Some(HostedActor::by_key(&namespace, &name, key, create.transpose()?))
+            let actor = HostedActor::by_key(&namespace, &name, key, create.transpose()?);
+            Some(UnknownPools(runners).check(actor).await?)
         }
         (Target::Key { .. }, _) => None,
     };

@@ -139,5 +139,6 @@ fn admit(gateway: &Gateway, request: &Parts, token: Option<&str>) -> Result<Conn
         pool: parameters
             .text("pool_name")
             .map(|pool| (pool.to_owned(), version)),
+        is_plain_on_purpose: parameters.text("plain") == Some("true"),
     })
 }

@@ -114,7 +114,7 @@ export function warnOfPlainRunner() {
   const check = ({ request }) => {
     if (hasWarned || !/\/(runners|envoys)\/connect\?/.test(request?.path)) return;
     hasWarned = true;
-    warn("this runner is not durable, so a crash can lose answered changes of c.state. Use RivetKit 3.0.0 or 2.3.19 with its native runtime, or pass --no-preload.");
+    warn("this runner is not durable, so its node refuses it unless its pool allows that. Use RivetKit 3.0.0 or 2.3.19 with its native runtime, or pass --no-preload.");
   };
   for (const channel of ["undici:request:create", "http.client.request.start"]) subscribe(channel, check);
 }

@@ -26,17 +26,18 @@ pub use self::websocket::{ActorSocket, SocketEvent};
 use crate::calls::Subject;
 use crate::directory::Wanted;
 use crate::pools::residency::Residency;
+use crate::pools::unknown::UnknownPools;
 use crate::protocol::{ResponseHead, TunnelId};
 use crate::runners::Runners;
 use crate::storage::messages::{Found, Query};
-use crate::storage::{Fence, OldData, REPLACE_INPUT, SocketId, Store, ask, import, query};
+use crate::storage::{Fence, OldData, REPLACE_INPUT, SocketId, Store, ask, import, pool_in, query};
 use crate::tunnel::{Down, Open, Purpose, Tunnel};
 
 /// The code of a call that has found no runner, in the group `guard`.
 pub const NO_RUNNER: &str = "no_runner";
 
 /// How long a call waits for a runner.
-const RUNNER_WAIT: Duration = Duration::from_secs(15);
+pub(crate) const RUNNER_WAIT: Duration = Duration::from_secs(15);
 /// The first and the longest pause between two attempts.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
@@ -109,6 +110,17 @@ impl HostedActor {
     /// Its name.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// The pool in which its caller would create it.
+    pub(crate) fn wanted_pool(&self) -> Option<&str> {
+        self.create
+            .as_ref()
+            .map(|create| pool_in(create.input.as_deref()))
+    }
+
+    pub(crate) fn without_creation(self) -> Self {
+        Self { create: None, ..self }
     }
 
     /// Its storage actor.
@@ -341,6 +353,9 @@ impl Call<'_> {
             (_, Some(_)) if self.without_runner.is_none() => drop(runners.replace_input(id, actor).await),
             _ => {}
         }
+        if Box::pin(UnknownPools(runners).leave(actor, id, &found)).await {
+            return Ok(Located::Wait("it has changed its pool".to_owned()));
+        }
         let residency = Residency::of(runners, &actor.namespace, &found.pool);
         let wanted = Wanted {
             namespace: &actor.namespace,
@@ -446,10 +461,15 @@ impl Runners {
     }
 
     /// If the creation of the actor with this key has failed, gives it the input of this caller. Returns whether it did.
+    /// An actor in an unknown pool takes the pool of this caller.
     pub async fn create_again(&self, actor: &HostedActor) -> bool {
         match query::<Found>(&self.router, actor.target(), Query::Locate).await {
             Ok((id, found)) if found.failure.is_some() => self.replace_input(id, actor).await,
-            _ => false,
+            Ok((id, found)) => {
+                Box::pin(UnknownPools(self).leave(actor, id, &found)).await;
+                false
+            }
+            Err(_) => false,
         }
     }
 

@@ -2,7 +2,7 @@
 //! reach the original, and updates all of them when it sees a new version.
 //!
 //! Invariant: settings change only at the original. A mirror accepts new names and pools, and keeps them until the original has them.
-//! On disk: the state and the KV entry `e` are as in the original, and the entry `m` is a [`Progress`].
+//! On disk: the state and the KV entries `e` and `p` are as in the original, and the entry `m` is a [`Progress`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use clinch_types::{
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
-use super::{CACHED, PoolChange, Pools, entry, if_exists, target};
+use super::{CACHED, PoolChange, Pools, entry, if_exists, plain, target};
 use crate::eviction::{self, Evictions};
 use crate::storage::{READ, WRITE, answer, ask, ask_with_meta};
 
@@ -246,9 +246,23 @@ impl Mirrors {
             let (_, evictions) = ask(&self.router, target(namespace, None), eviction::READ, false).await?;
             content = Some(((meta.actor, meta.version), pools, evictions));
         }
-        let (creates, turn) = (content.is_some(), Turn::Update(content));
-        let regions = self.regions(namespace).into_iter();
-        let all = regions.map(|region| self.update(namespace, mirror(namespace, region, creates), &turn));
+        let decisions = plain::send(&self.router, target(namespace, None), &plain::Turn::Read).await?;
+        let decisions = decisions.filter(|decisions| *decisions != plain::Decisions::default());
+        let (creates, turn, copy) = (
+            content.is_some(),
+            &Turn::Update(content),
+            &decisions.map(plain::Turn::Copy),
+        );
+        let all = self.regions(namespace).into_iter().map(|region| async move {
+            self.update(namespace, mirror(namespace, region, creates), turn)
+                .await?;
+            match copy {
+                Some(copy) => plain::send(&self.router, mirror(namespace, region, false), copy)
+                    .await
+                    .map(drop),
+                None => Ok(()),
+            }
+        });
         join_all(all).await.into_iter().collect()
     }
 

@@ -1,10 +1,13 @@
 //! The pools of a namespace and the names of its hosted actors: one built-in actor keeps them, and each node has a cache.
 //!
 //! Invariant: a name is stored before its runner gets an actor, and is never removed. So it stays hosted while no runner is there.
-//! Not here: what a region uses while it cannot reach that actor (`mirror`), the runners of pinned namespaces (`residency`).
+//! Not here: what a region uses while it cannot reach that actor (`mirror`), the runners of pinned namespaces (`residency`),
+//! which pools admit plain runners (`plain`), and calls that name no existing pool (`unknown`).
 
 mod mirror;
+pub(crate) mod plain;
 pub(crate) mod residency;
+pub(crate) mod unknown;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -102,6 +105,14 @@ pub fn check_pool_name(name: &str) -> Result<(), ActorError> {
     Err(ActorError::new("validation", "invalid_input", message))
 }
 
+/// The command that creates a pool or changes it, for the text of a refusal.
+pub(crate) fn set_command(namespace: &str, pool: &str) -> String {
+    match namespace {
+        "default" => format!("clinch pools set {pool}"),
+        _ => format!("clinch pools set {pool} --namespace {namespace}"),
+    }
+}
+
 /// A change of [`Pools`]. Each one creates its pool.
 #[derive(Encode, Decode)]
 pub(crate) enum PoolChange {
@@ -159,6 +170,9 @@ impl Actor for Pools {
             .exclusive(mirror::ACTION, |pools, c, args| {
                 Box::pin(async move { mirror::run(pools, &c.kv(), request(&c, args)?) })
             })
+            .exclusive(plain::ACTION, |_, c, args| {
+                Box::pin(async move { plain::run(&c.kv(), request(&c, args)?) })
+            })
             .exclusive(residency::ACTION, |pools, c, args| {
                 Box::pin(async move { residency::run(pools, &c.kv(), request(&c, args)?) })
             })
@@ -167,6 +181,7 @@ impl Actor for Pools {
                     let (pool, change): (String, _) = request(&c, args)?;
                     if matches!(change, PoolChange::Remove) {
                         residency::forget(&c.kv(), &pool)?;
+                        plain::run(&c.kv(), plain::Turn::Set(pool.clone(), None))?;
                     }
                     pools.change(pool, change).and_then(|()| answer(pools))
                 })

@@ -32,7 +32,7 @@ const ENDED_EARLY: &str = "its serverless runner has ended the request before it
 pub(crate) fn not_connected(pool: &str) -> String {
     format!(
         "the serverless runner of pool {pool:?} did not connect within {CONNECT_MAX:?}: check that it reaches the gateway with a valid \
-         token, and whether the log of that node says that it is refused"
+         token, and whether the log of that node says that it is refused, as a plain one is without `clinch pools set {pool} --allow-plain`"
     )
 }
 

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Leaving, STOP_MAX, Socket, eviction, lost_after, session};
 use crate::directory::{RunnerInfo, RunnerStatus};
+use crate::pools::plain::{PlainRunners, keep_admitted};
 use crate::pools::{PoolChange, check_pool_name};
 use crate::protocol::{Close, FromRunner, Protocol, ToRunner};
 use crate::runners::Runners;
@@ -18,6 +19,10 @@ use crate::storage::SocketId;
 
 /// The name by which the preload announces itself among the actors.
 const DURABLE: &str = "clinch.durable";
+/// What `--no-preload` appends to the version that RivetKit's native module announces.
+const NO_PRELOAD: &str = "+plain";
+/// The versions of the crate `rivetkit`, which keeps all data in SQL. It announces nothing else that sets it apart.
+const RUST_SDK: &str = "3.1.";
 /// Timeout for the first message of a runner.
 const HELLO_MAX: Duration = Duration::from_secs(10);
 /// Most runners of one node, and of one namespace there.
@@ -46,6 +51,8 @@ pub struct Connecting {
     pub key: String,
     /// Its pool and the version of its program. In the runner protocol, the first message has them.
     pub pool: Option<(String, u32)>,
+    /// Whether it was started with `--no-preload`. The native module of RivetKit says that in its first message.
+    pub is_plain_on_purpose: bool,
 }
 
 fn invalid(message: impl Into<String>) -> ActorError {
@@ -71,7 +78,11 @@ impl Runners {
             Ok(Some(Err(close))) => return Ok(close),
             Ok(None) | Err(_) => return Err(invalid(format!("no first message came within {HELLO_MAX:?}"))),
         };
-        let mut info = self.describe(connecting, hello)?;
+        let (mut info, needs_allowance) = self.describe(connecting, hello)?;
+        let is_admitted_by_upgrade = needs_allowance
+            && Box::pin(PlainRunners::of(self, &info.namespace).admit(&info.pool))
+                .await
+                .map_err(CallError::into_actor_error)?;
         let has_new_names = self
             .record(&mut info, protocol)
             .await
@@ -99,10 +110,15 @@ impl Runners {
             // Until then another gateway would pass its calls to an example actor of that name.
             self.exchange_all_lists().await;
         }
-        Ok(session::run(&socket, messages, sink, unsent).await)
+        tokio::select! {
+            biased;
+            close = session::run(&socket, messages, sink, unsent) => Ok(close),
+            never = Box::pin(keep_admitted(self, is_admitted_by_upgrade.then_some(&socket.info))) => match never {},
+        }
     }
 
-    fn describe(&self, connecting: Connecting, hello: FromRunner) -> Result<RunnerInfo, ActorError> {
+    /// Also returns whether its pool must allow plain runners.
+    fn describe(&self, connecting: Connecting, hello: FromRunner) -> Result<(RunnerInfo, bool), ActorError> {
         let FromRunner::Hello {
             pool,
             mut names,
@@ -132,7 +148,9 @@ impl Runners {
         let rivetkit = metadata
             .as_ref()
             .and_then(|metadata| metadata["rivetkit"]["version"].as_str());
-        Ok(RunnerInfo {
+        let is_exempt = connecting.is_plain_on_purpose
+            || rivetkit.is_some_and(|version| version.ends_with(NO_PRELOAD) || version.starts_with(RUST_SDK));
+        let info = RunnerInfo {
             socket: SocketId(self.rng.u128() as u64),
             key,
             namespace: connecting.namespace,
@@ -141,13 +159,14 @@ impl Runners {
             names,
             is_durable,
             is_serverless: false,
-            rivetkit: rivetkit.map(|version| version.chars().take(32).collect()),
+            rivetkit: rivetkit.map(|version| version.trim_end_matches(NO_PRELOAD).chars().take(32).collect()),
             node: self.node,
             region: self.region,
             connected: self.clock.wall(),
             actors: 0,
             status: RunnerStatus::Ready,
-        })
+        };
+        Ok((info, !is_durable && !is_exempt))
     }
 
     /// Stores the pool and the names of a runner. Returns whether any of them is new.

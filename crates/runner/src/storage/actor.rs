@@ -226,6 +226,15 @@ impl Record {
                 }
                 answer(&self.place.is_none())
             }
+            Change::TakePool { from, to } => {
+                let is_taken = self.generation == 0 && self.pool == from && !self.is_being_imported();
+                if is_taken {
+                    // The change ends the task that waits for a runner of the old pool.
+                    (self.pool, self.changes) = (to, self.changes + 1);
+                    self.settle(c)?;
+                }
+                answer(&is_taken)
+            }
             Change::Fenced(fence, change) => {
                 self.check(fence)?;
                 self.change_fenced(c, change)

@@ -26,6 +26,11 @@ pub fn creation_input(pool: &str, input: Option<Vec<u8>>) -> Option<Vec<u8>> {
     Some([&WITH_POOL[..], &[pool.len() as u8], pool.as_bytes(), &input].concat())
 }
 
+/// The pool that was given to [`creation_input`].
+pub(crate) fn pool_in(input: Option<&[u8]>) -> &str {
+    split(input).0
+}
+
 /// Undoes [`creation_input`].
 pub(super) fn split(bytes: Option<&[u8]>) -> (&str, Option<&[u8]>) {
     let with_pool = || {

@@ -56,6 +56,11 @@ pub(crate) enum Change {
     Fenced(Fence, FencedChange),
     /// Also puts the token of RivetKit's inspector.
     FencedWithToken(Fence, FencedChange, Vec<u8>),
+    /// Changes the pool of an actor that has never started. → whether it did.
+    TakePool {
+        from: String,
+        to: String,
+    },
 }
 
 #[derive(Debug, Encode, Decode)]

@@ -28,8 +28,8 @@ mod upgrade;
 
 pub(crate) use self::actor::{INSPECTOR_TOKEN, READ, WRITE, answer, request};
 pub(crate) use self::client::{Store, StoreError, ask, ask_with_meta, change, query};
-pub(crate) use self::input::REPLACE as REPLACE_INPUT;
 pub use self::input::{DEFAULT_POOL, creation_input};
+pub(crate) use self::input::{REPLACE as REPLACE_INPUT, pool_in};
 pub(crate) use self::record::{Fence, Hibernating, Outcome, Place, Record, SocketId};
 pub(crate) use self::snapshot::Snapshot;
 pub(crate) use self::sqlite::Sqlite;

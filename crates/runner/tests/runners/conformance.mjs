@@ -29,9 +29,9 @@ const { values: opt } = parseArgs({
 let running;
 process.on("exit", () => running?.kill("SIGKILL"));
 
-async function start(cluster, { rivetkit, isServerless, isPlain, runtime, isWasm, isWorker }) {
+async function start(cluster, { rivetkit, isServerless, isDurable, runtime, isWasm, isWorker }) {
 	const serverless = isServerless ? cluster.port + 9 : undefined;
-	const options = [...(serverless ? ["--serverless", `http://127.0.0.1:${serverless}/api/rivet`] : []), ...(isPlain ? ["--no-preload"] : [])];
+	const options = [...(serverless ? ["--serverless", `http://127.0.0.1:${serverless}/api/rivet`] : []), ...(isDurable ? [] : ["--no-preload"])];
 	const variables = isWasm ? WASM_VARIABLES : {};
 	await cluster.up({ variables, rest: [...options, "--", ...program({ rivetkit, actors: "reference", serverless, runtime, isWasm, isWorker })] });
 	if (!serverless) await cluster.untilRunners(3);

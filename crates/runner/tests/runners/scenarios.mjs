@@ -24,6 +24,7 @@ import moves from "./scenarios/moves.mjs";
 import oldServerless from "./scenarios/old-serverless.mjs";
 import parts from "./scenarios/parts.mjs";
 import patches from "./scenarios/patches.mjs";
+import pools from "./scenarios/pools.mjs";
 import { starts, stops } from "./scenarios/processes.mjs";
 import regions from "./scenarios/regions.mjs";
 import replacing from "./scenarios/replacing.mjs";
@@ -141,7 +142,7 @@ async function runGroup(group, job) {
 
 // The longest first.
 const groups = [
-	moves, engine, upgrades, ...imports(opt.all), kills, keys, guides, stops, replacing, up, parts, starts, inspect, trouble, worker, oldServerless,
+	moves, engine, upgrades, ...imports(opt.all), kills, keys, guides, stops, replacing, up, parts, pools, starts, inspect, trouble, worker, oldServerless,
 	...asOnRivet, rustSdk, regions, ...patches, erasing, images, bank, dev, find, scoped, tenants, rivetApi, orders, withRust, callers, creation, web, limits,
 ];
 const score = new Score();

@@ -45,13 +45,13 @@ const V2_0 = {
 
 export const RUNNERS = [
 	{ name: "3.0.0 durable", ...V3_0, isDurable: true, isWhole: true, inGate: true },
-	{ name: "3.0.0 plain", ...V3_0, isPlain: true, inGate: true },
+	{ name: "3.0.0 plain", ...V3_0, inGate: true },
 	{ name: "2.3.19 durable", ...V2_3, isDurable: true },
-	{ name: "2.3.19 plain", ...V2_3, isPlain: true },
+	{ name: "2.3.19 plain", ...V2_3 },
 	{ name: "2.3.19 serverless", ...V2_3, isDurable: true, isServerless: true, inGate: true },
 	{ name: "3.0.0 on Bun", ...V3_0, isDurable: true, runtime: ["bun"] },
-	{ name: "3.0.0 on WebAssembly", ...V3_0, impossible: NOT_ON_WASM, isPlain: true, isWasm: true },
-	{ name: "2.3.19 on workerd", ...V2_3, impossible: NOT_ON_WASM, isPlain: true, isServerless: true, isWorker: true },
+	{ name: "3.0.0 on WebAssembly", ...V3_0, impossible: NOT_ON_WASM, isWasm: true },
+	{ name: "2.3.19 on workerd", ...V2_3, impossible: NOT_ON_WASM, isServerless: true, isWorker: true },
 	{ name: "2.3.11", ...V2_3, rivetkit: "2.3.11", cases: "2.3.19", isDurable: true },
 	{ name: "2.2.1", ...V2_2, inGate: true },
 	{ name: "2.2.1 serverless", ...V2_2, isServerless: true, isOld: true },

@@ -86,6 +86,12 @@ enum PoolsCommand {
         /// Whether actors leave a runner when one with a higher version connects
         #[arg(long, value_name = "true|false")]
         drain_on_upgrade: Option<bool>,
+        /// Admit runners without the preload; a crash may then lose the last second of `c.state`
+        #[arg(long)]
+        allow_plain: bool,
+        /// Refuse them again, from their next connection on
+        #[arg(long, conflicts_with = "allow_plain")]
+        no_allow_plain: bool,
         #[command(flatten)]
         of: Of,
     },
@@ -257,10 +263,18 @@ pub(crate) async fn pools(args: &PoolsArgs) -> Outcome {
                 cell(&pool.actors),
                 yes_or_no(pool.drain_on_version_upgrade),
                 cell(&pool.serverless.as_ref().map(|to| &to.url)),
+                yes_or_no(pool.allow_plain),
             ]
         };
         table(
-            &["POOL", "RUNNERS", "ACTORS", "DRAINS ON UPGRADE", "SERVERLESS"],
+            &[
+                "POOL",
+                "RUNNERS",
+                "ACTORS",
+                "DRAINS ON UPGRADE",
+                "SERVERLESS",
+                "ALLOWS PLAIN",
+            ],
             &Vec::from_iter(pools.into_iter().map(row)),
         )
     };
@@ -280,6 +294,8 @@ pub(crate) async fn pools(args: &PoolsArgs) -> Outcome {
             lifespan,
             no_serverless,
             drain_on_upgrade,
+            allow_plain,
+            no_allow_plain,
             of,
         } => {
             let headers = headers(header)?;
@@ -287,7 +303,8 @@ pub(crate) async fn pools(args: &PoolsArgs) -> Outcome {
             let server =
                 server.map(|url| json!({ "url": url, "headers": headers, "request_lifespan": lifespan }));
             let settings = json!({
-                            "drain_on_version_upgrade": drain_on_upgrade, "normal": no_serverless.then(Map::new), "serverless": server,
+                "drain_on_version_upgrade": drain_on_upgrade, "normal": no_serverless.then(Map::new), "serverless": server,
+                "allow_plain": (*allow_plain || *no_allow_plain).then_some(*allow_plain),
             });
             let answer = of
                 .common

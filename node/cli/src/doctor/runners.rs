@@ -1,6 +1,8 @@
 //! Findings about the runners of TypeScript actors. A cluster that never had one has none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use clinch_client::percent_encode;
 
 use super::Finding;
 use crate::ask::{Reach, get};
@@ -35,7 +37,34 @@ pub(super) async fn examine(gateway: &str, token: Option<&str>, reach: &Reach) -
         &runners.runners,
         &read(&namespaces).unwrap_or_default(),
     ));
+    all.extend(allowed_at_upgrade("default", &pools.pools));
+    let plain = runners
+        .runners
+        .iter()
+        .filter(|runner| !runner.durable && runner.namespace_id != "default");
+    for namespace in BTreeSet::from_iter(plain.map(|runner| runner.namespace_id.clone())) {
+        let path = format!("/pools?namespace={}", percent_encode(&namespace));
+        let answer = get(gateway, &path, token, reach).await.map(|answer| answer.body);
+        let list: PoolList = read(&answer.unwrap_or_default()).unwrap_or_default();
+        all.extend(allowed_at_upgrade(&namespace, &list.pools));
+    }
     all
+}
+
+/// The pools that admit plain runners although no operator has said so.
+fn allowed_at_upgrade(namespace: &str, pools: &[PoolView]) -> Vec<Finding> {
+    let findings = pools.iter().filter(|pool| pool.allowed_at_upgrade).map(|pool| {
+        let name = &pool.name;
+        let found = format!(
+            "pool {name:?} of namespace {namespace:?} allows plain runners, because it had one at the upgrade: they can lose answered writes"
+        );
+        let advice = format!(
+            "start its runners with `clinch runner -- COMMAND`, then run `clinch pools set {name} --namespace {namespace} --no-allow-plain`; \
+             --allow-plain keeps them"
+        );
+        Finding::warn(ABOUT, found, advice)
+    });
+    findings.collect()
 }
 
 /// The pools of pinned namespaces in which all runners of some actor type are in other regions.
@@ -112,6 +141,18 @@ mod tests {
             &read(&namespaces).unwrap(),
         );
         assert!(found.len() == 1 && found[0].found.contains("region eu, but its pool \"b\""));
+    }
+
+    #[test]
+    fn only_a_pool_that_the_upgrade_has_allowed_is_named() {
+        let pools = json!([{"name": "a", "allow_plain": true}, {"name": "b", "allow_plain": true, "allowed_at_upgrade": true}]);
+        let found = allowed_at_upgrade("shop", &read::<Vec<_>>(&pools).unwrap());
+        assert!(
+            found.len() == 1
+                && found[0]
+                    .found
+                    .starts_with("pool \"b\" of namespace \"shop\" allows plain")
+        );
     }
 
     #[test]

@@ -5,6 +5,7 @@ mod supervisor;
 mod trust;
 mod variables;
 mod warnings;
+mod wrapper;
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
@@ -88,9 +89,12 @@ impl Program {
             let rest = rest.rsplit_once('@').map_or(rest, |(_, host)| host);
             command.env("RIVET_PUBLIC_ENDPOINT", format!("{scheme}://{rest}"));
         }
-        if !self.no_preload {
-            variables::add_preload(&mut command, clinch_runner::PRELOAD);
-        }
+        let module = match self.no_preload {
+            true => include_str!("no-preload.mjs"),
+            false => clinch_runner::PRELOAD,
+        };
+        variables::add_preload(&mut command, module);
+        wrapper::add(&mut command, &variables::node_option());
         Ok(command)
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clinch_client::HttpClient;
 use clinch_types::NodeId;
-use futures_util::future::{FutureExt as _, join_all, try_join, try_join_all};
+use futures_util::future::{join_all, try_join_all};
 use http::Method;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -117,7 +117,9 @@ impl Supervisor {
         };
         let client = HttpClient::new(&first.gateway, self.token.clone(), CONNECT_MAX);
         if let Some(url) = &self.serverless {
-            let settings = json!({ "serverless": { "url": url } });
+            // A Worker cannot say that it is plain on purpose.
+            let allows_plain = self.program.no_preload.then_some(true);
+            let settings = json!({ "serverless": { "url": url }, "allow_plain": allows_plain });
             client
                 .request(Method::PUT, "/pools/default", Some(&settings))
                 .await?;
@@ -137,7 +139,8 @@ impl Supervisor {
                     ),
                     None => format!(
                         "note: no runner has connected within {CONNECT_MAX:?}. The program must call `registry.start()`; one that calls \
-                         `registry.serve()` or `registry.handler()` needs a web server and --serverless URL"
+                         `registry.serve()` or `registry.handler()` needs a web server and --serverless URL. A runner is refused if it \
+                         has lost the preload in NODE_OPTIONS, or cannot use it: --no-preload admits it"
                     ),
                 });
                 break;
@@ -194,8 +197,7 @@ impl Supervisor {
 
     /// Restarts each process that fails. Ends only with an error.
     pub(crate) async fn watch(&self) -> Outcome {
-        let restarts = try_join_all(self.runners.iter().map(|runner| self.restart(runner)));
-        try_join(restarts, self.warn_of_plain_runners().map(Ok)).await?;
+        try_join_all(self.runners.iter().map(|runner| self.restart(runner))).await?;
         std::future::pending().await
     }
 
@@ -278,20 +280,5 @@ impl Supervisor {
             }
         }
         None
-    }
-
-    /// Warns if the first runners that connect should be durable and are not. A serverless one connects with the first call.
-    async fn warn_of_plain_runners(&self) {
-        while !self.program.no_preload
-            && let Some(listed) = self.listed().await
-        {
-            if listed.iter().any(|runner| !runner.durable) {
-                say(&format!("warning: {}", clinch_runner::PLAIN_WARNING));
-            }
-            if !listed.is_empty() {
-                return;
-            }
-            tokio::time::sleep(PAUSE_MAX).await;
-        }
     }
 }

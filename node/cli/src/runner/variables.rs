@@ -10,6 +10,7 @@ use std::process::Command;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
+const LOADER: &str = include_str!("loader.mjs");
 /// Bytes of the preload in one variable. Linux allows 128 KiB, and base64 adds a third. A multiple of 3 needs no padding.
 const PART_BYTES: usize = 48 << 10;
 
@@ -29,20 +30,25 @@ fn url_of(module: &str) -> String {
     format!("data:text/javascript;base64,{}", STANDARD.encode(module))
 }
 
+/// The option that makes Node.js load the module of [`add_preload`].
+pub(super) fn node_option() -> String {
+    format!("--import={}", url_of(LOADER))
+}
+
 /// Makes Node.js, Bun and Deno load a module of any size before the program.
 pub(super) fn add_preload(command: &mut Command, module: &str) {
     // The loader stops at the empty part, also if further ones are inherited.
     for (number, part) in module.as_bytes().chunks(PART_BYTES).chain([&[][..]]).enumerate() {
         command.env(format!("CLINCH_PRELOAD_{number}"), STANDARD.encode(part));
     }
-    let loader = url_of(include_str!("loader.mjs"));
+    let loader = url_of(LOADER);
     // Deno obeys only `--require`, where Node.js takes no URL. Node.js stops reading at a word that is no option.
     let for_deno = match may_run_deno(command) {
         true => format!(" deno --require {loader}"),
         false => String::new(),
     };
     for (name, first, last) in [
-        ("NODE_OPTIONS", format!("--import={loader}"), &*for_deno),
+        ("NODE_OPTIONS", node_option(), &*for_deno),
         ("BUN_OPTIONS", format!("--preload={loader}"), ""),
     ] {
         let inherited = std::env::var_os(name).unwrap_or_default();

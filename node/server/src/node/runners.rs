@@ -90,6 +90,10 @@ impl ClusterView for RunnersInCluster {
         self.control.state()?.layouts.literal_keys_since()
     }
 
+    fn has_newest_layout(&self) -> bool {
+        self.control.state().is_none_or(|state| state.layouts.is_newest())
+    }
+
     fn has_rust_type(&self, name: &str) -> bool {
         self.control
             .state()

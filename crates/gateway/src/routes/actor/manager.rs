@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use clinch_runner::{HostedActor, OnDestroy, Runners};
+use clinch_runner::{HostedActor, OnDestroy, Runners, UnknownPools};
 use clinch_types::hosted::{POOLS, is_hosted, shown_name};
 use clinch_types::{
     ActorId, ActorInfo, ActorStatus, ActorView, CallError, CallOp, CallReply, Key, Target, code, group,
@@ -313,8 +313,11 @@ pub(crate) async fn create(gateway: &Gateway, request: &RouteRequest) -> Result<
         key => Key::parse(&key.unwrap_or_default()),
     };
     let key = key.map_err(key_error)?;
-    let with_input = (is_hosted(&name) && spec.input.is_some())
-        .then(|| HostedActor::by_key(namespace, shown_name(&name), key.clone(), Some(spec.clone())));
+    let mut as_hosted = None;
+    if let Some(runners) = gateway.backend.runners().filter(|_| is_hosted(&name)) {
+        let actor = HostedActor::by_key(namespace, shown_name(&name), key.clone(), Some(spec.clone()));
+        as_hosted = Some((runners, UnknownPools(runners).check(actor).await?));
+    }
     let target = Target::Key {
         namespace: namespace.to_owned(),
         name,
@@ -330,7 +333,7 @@ pub(crate) async fn create(gateway: &Gateway, request: &RouteRequest) -> Result<
         |error| error.error().is(group::ACTOR, code::DUPLICATE_KEY),
         |reply| !fresh && !reply.meta.created,
     );
-    if let (true, Some(actor), Some(runners)) = (existed, with_input, gateway.backend.runners())
+    if let (true, Some((runners, actor))) = (existed, as_hosted)
         && runners.create_again(&actor).await
     {
         call.request.op = CallOp::Resolve;

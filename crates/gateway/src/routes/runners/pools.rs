@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use axum::response::Response;
-use clinch_runner::{Eviction, Pool, Pools, Runners, Serverless};
+use clinch_runner::{Eviction, Plain, PlainRunners, Pool, Pools, Runners, Serverless};
 use clinch_types::code;
 use http::Uri;
 use http::header::{ACCEPT, HOST, USER_AGENT};
@@ -33,6 +33,7 @@ const LIFESPAN_S: u32 = 300;
 #[serde(default)]
 struct Settings {
     drain_on_version_upgrade: Option<bool>,
+    allow_plain: Option<bool>,
     normal: Option<Value>,
     serverless: Option<ServerlessSettings>,
     datacenters: BTreeMap<String, Settings>,
@@ -80,11 +81,12 @@ pub(crate) async fn list(gateway: &Gateway, request: &RouteRequest) -> Result<Re
     let (namespace, runners) = (namespace_of(gateway, request)?, access::runners(gateway)?);
     let pools = runners.pools(&namespace).await?;
     let evictions = runners.evictions(&namespace).await?;
+    let plain = PlainRunners::of(runners, &namespace).decisions().await?;
     let mut all = Vec::from_iter(&pools.pools);
     let pagination = keep_page(request, &mut all, |(name, _)| name)?;
     let all = all.into_iter().map(|(name, pool)| {
         with_eviction(
-            json!(view_of(runners, &namespace, name, pool)),
+            json!(view_of(runners, &namespace, name, pool, plain.get(name).copied())),
             evictions.get(name),
         )
     });
@@ -186,13 +188,23 @@ pub(crate) async fn set(gateway: &Gateway, request: &RouteRequest) -> Result<Res
     let (namespace, runners) = (namespace_of(gateway, request)?, access::runners(gateway)?);
     let name = request.placeholder(0, "pool name")?;
     gateway.backend.authorize_runner(request.token(), &namespace)?;
-    let settings = from_json::read(&request.body).map_err(|_| HttpError::bad_request(EXPECTED))?;
+    let settings: Settings = from_json::read(&request.body).map_err(|_| HttpError::bad_request(EXPECTED))?;
+    let allows_plain = settings
+        .datacenters
+        .values()
+        .next()
+        .unwrap_or(&settings)
+        .allow_plain;
     let (drains, serverless) = wanted(gateway, &request.head, settings)?;
     let drains = drains.filter(|_| !is_from_starting_runner(request));
     if !matches!(serverless, Some(Some(_))) {
         runners.expect_runner(&namespace);
     }
     let pools = runners.set_pool((&namespace, &name), drains, serverless).await?;
+    if let Some(allows) = allows_plain {
+        let decision = if allows { Plain::Allowed } else { Plain::Refused };
+        PlainRunners::of(runners, &namespace).set(&name, decision).await?;
+    }
     let eviction = eviction_in(&request.json().unwrap_or_default());
     if eviction != Eviction::default() {
         runners.change_eviction(&namespace, &name, Some(eviction)).await?;
@@ -255,8 +267,9 @@ async fn details(
         let message = format!("there is no pool {}", shown(name));
         return Err(HttpError::new("api", code::NOT_FOUND, message));
     };
+    let plain = PlainRunners::of(runners, namespace).decisions().await?;
     let mut details = json!(PoolDetails {
-        pool: view_of(runners, namespace, name, pool),
+        pool: view_of(runners, namespace, name, pool, plain.get(name).copied()),
         names: pools.names.iter().cloned().collect(),
         endpoint_config_changed: true
     });
@@ -327,7 +340,7 @@ fn serverless_view(pool: &Pool) -> Option<ServerlessView> {
     })
 }
 
-fn view_of(runners: &Runners, namespace: &str, name: &str, pool: &Pool) -> PoolView {
+fn view_of(runners: &Runners, namespace: &str, name: &str, pool: &Pool, plain: Option<Plain>) -> PoolView {
     let own = Vec::from_iter(
         runners
             .list(Some(namespace))
@@ -337,6 +350,8 @@ fn view_of(runners: &Runners, namespace: &str, name: &str, pool: &Pool) -> PoolV
     PoolView {
         name: name.to_owned(),
         drain_on_version_upgrade: pool.drains_on_upgrade,
+        allow_plain: plain.is_some_and(|plain| plain != Plain::Refused),
+        allowed_at_upgrade: plain == Some(Plain::AllowedAtUpgrade),
         serverless: serverless_view(pool),
         runners: own.len(),
         actors: own.iter().map(|runner| u64::from(runner.actors)).sum(),

@@ -168,8 +168,9 @@ export class Cluster {
 		return readFileSync(join(this.dir, `${name}.log`), "utf8");
 	}
 
-	/** `clinch runner` at a node. Further options are those of `program`. */
+	/** `clinch runner` at a node. Further options are those of `program`. RivetKit before 2.3 is plain. */
 	spawnRunner(node, { variables, namespace = "default", token, pool, isPlain, ...rest }) {
+		isPlain ??= /^2\.[012]\./.test(rest.rivetkit);
 		const options = ["--endpoint", node.gateway.url, "--namespace", namespace, ...(token ? ["--token", token] : []), ...(pool ? ["--pool", pool] : [])];
 		const log = `runner-${this.runners.length}`;
 		const child = this.#spawn(log, ["runner", ...options, ...(isPlain ? ["--no-preload"] : []), "--", ...program(rest)], { variables });

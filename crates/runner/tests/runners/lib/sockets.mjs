@@ -41,7 +41,7 @@ const u32 = (value) => [value, 0, 0, 0];
 
 /** Opens the socket of a runner, and sends nothing. */
 export function dialAsRunner(gateway, key = randomUUID()) {
-	const query = { protocol_version: 8, namespace: gateway.namespace, envoy_key: key, version: 1, pool_name: "by-hand" };
+	const query = { protocol_version: 8, namespace: gateway.namespace, envoy_key: key, version: 1, pool_name: "by-hand", plain: true };
 	return Socket.open(gateway, `/envoys/connect?${new URLSearchParams(query)}`);
 }
 

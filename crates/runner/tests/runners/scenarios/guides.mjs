@@ -187,7 +187,7 @@ export default {
 				await t.cluster.untilRunners(0);
 				const worker = launch(t, "worker", command, { RIVET_ENDPOINT: gateway.url });
 				await until("the Worker", () => fetch(`${url}/metadata`));
-				await t.cluster.command("pools", "set", "default", "--serverless", url);
+				await t.cluster.command("pools", "set", "default", "--serverless", url, "--allow-plain");
 				await until("an answer", () => gateway.call("tally", "a", "increment", 0).then(() => true));
 				assert.equal(await gateway.call("tally", "a", "increment", 3), count);
 				await worker.end("SIGKILL");

@@ -42,15 +42,6 @@ const scenarios = {
 		await cluster.untilRunners(2);
 		assert.ok(!existsSync(`${engine}.started`), "the other engine was started");
 	},
-
-	async "`dev`, its node and the preload warn of a runner that is not durable"({ cluster }) {
-		await cluster.stop();
-		assert.ok(!cluster.log("dev").includes("not durable"), "a warning of a durable runner");
-		await cluster.dev("--", ...program({ rivetkit: "2.2.1", actors: "lasting" }));
-		for (const warning of [/^warning: a runner is not durable/m, /WARN.*a runner is not durable/, /^clinch: warning: this runner/m]) {
-			await until(`${warning}`, () => warning.test(cluster.log("dev")));
-		}
-	},
 };
 
 export const starts = { name: "starts", start: (cluster) => cluster.dev(), scenarios };

@@ -8,7 +8,7 @@ const { RUST_SDK } = process.env;
 
 const scenarios = {
 	async "its client calls its actor, and kills and stops of runners lose nothing"(t) {
-		const start = (node) => t.runner(node, { runtime: [RUST_SDK], isPlain: true });
+		const start = (node) => t.runner(node, { runtime: [RUST_SDK] });
 		let runner = await start(1);
 		const { stdout } = await promisify(execFile)(RUST_SDK, [t.cluster.gateway.url, unique()], { timeout: PATIENCE_MS });
 		assert.equal(stdout, "request connection 2\n", "the entries, and the position in the event");

@@ -11,7 +11,7 @@ async function start(cluster) {
 	await cluster.up();
 	spawnWorker(cluster);
 	await until("the Worker", () => fetch(`${url}/metadata`));
-	await cluster.command("pools", "set", "default", "--serverless", url);
+	await cluster.command("pools", "set", "default", "--serverless", url, "--allow-plain");
 	await until("an answer", () => cluster.gateway.call("books", unique(), "nap"));
 }
 
