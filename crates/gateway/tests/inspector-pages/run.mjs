@@ -8,6 +8,7 @@ import { rmSync } from "node:fs";
 import actors from "./cases/actors.mjs";
 import code from "./cases/code.mjs";
 import origins from "./cases/origins.mjs";
+import failedWork from "./cases/failed.mjs";
 import overview from "./cases/overview.mjs";
 import tokens from "./cases/tokens.mjs";
 import { launch } from "./lib/browser.mjs";
@@ -19,7 +20,7 @@ let passed = 0;
 let failed = 0;
 try {
 	const browser = await launch();
-	for (const [name, run] of Object.entries({ ...code, ...actors, ...tokens, ...origins, ...overview }).filter(([name]) => name.includes(only))) {
+	for (const [name, run] of Object.entries({ ...code, ...actors, ...failedWork, ...tokens, ...origins, ...overview }).filter(([name]) => name.includes(only))) {
 		const began = Date.now();
 		try {
 			await run(browser);

@@ -77,7 +77,8 @@ export async function actorPage({ parts: [id = ""], query, signal, reload }) {
 	const [turns, calls] = [turnsPart(actor), isRust ? undefined : callsPart(actor)];
 	const wide = [workflowsPart(actor), statePart(actor), ...(first.isDatabaseEnabled ? [databasePart(actor)] : []), ...(isRust ? [turns] : [])];
 	const timed = [schedulesPart(), queuesPart(actor)];
-	const narrow = [failedPart(id), actionsPart(actor), ...timed, connectionsPart()];
+	const failed = failedPart(id);
+	const narrow = [failed, actionsPart(actor), ...timed, connectionsPart()];
 	await show(first);
 
 	/** @param {() => Promise<unknown>} work */
@@ -91,6 +92,7 @@ export async function actorPage({ parts: [id = ""], query, signal, reload }) {
 		if (now) patch(status, statusPill(now.status));
 	}
 	repeat(EVERY_MS, signal, calls?.read ?? (() => reporting(follow)));
+	repeat(EVERY_MS, signal, async () => failed.update(last));
 	const list = `#/actors?${new URLSearchParams({ namespace, name: info.name ?? "" })}`;
 	return [
 		heading(info.name ? [faint(info.name), " ", keyOf(info.key)] : id, status, el("button", { type: "button", class: "end", click: () => reporting(actor.refresh) }, "Refresh")),

@@ -2,7 +2,7 @@
 
 import { during, outcome, sure } from "./controls.js";
 import { card, code, el, faint, patch } from "./dom.js";
-import { ago, listed, plain, whole } from "./format.js";
+import { listed, plain, time, whole } from "./format.js";
 import { ask } from "./gateway.js";
 import { itemList } from "./holdings.js";
 
@@ -37,7 +37,7 @@ export function failedPart(id) {
 
 	/** @param {any} send */
 	const itemOf = (send) => [
-		el("div", {}, code(plain(send.action)), faint(ago(Date.now() - send.since))),
+		el("div", {}, code(plain(send.action)), faint(time(send.since))),
 		el("p", {}, `${plain(send.cause)}: ${plain(send.message)}`),
 		el("p", { class: "buttons" },
 			button(send, "retry", "Retry", `Run ${plain(send.action)} again? What its last attempt has changed may happen twice.`),
