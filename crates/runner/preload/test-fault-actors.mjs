@@ -3,6 +3,7 @@
 import { setTimeout as delay } from "node:timers/promises";
 import { actor, queue } from "rivetkit";
 import { db } from "rivetkit/db";
+import { migrations } from "rivetkit/unstable/migrations";
 import { Loop, workflow } from "rivetkit/workflow";
 
 async function fail(ms, text) {
@@ -34,7 +35,49 @@ const room = (options) => actor({
   },
 });
 
+const count = "UPDATE guests SET n = n + 1";
+/** How the `onConnect` of a lobby counts a guest. */
+const entries = {
+  state: (c) => c.state.guests++,
+  sql: (c) => c.db.execute(count),
+  transaction: (c) => c.db.transaction((tx) => tx.execute(count)),
+  begin: (c) => c.db.execute(`BEGIN; ${count}; COMMIT`),
+};
+
 export const faultActors = {
+  lobby: actor({
+    state: { guests: 0, left: 0 },
+    db: db({ onMigrate: (sql) => sql.execute("CREATE TABLE IF NOT EXISTS guests AS SELECT 0 AS n") }),
+    options: { onConnectTimeout: 600_000 },
+    async onConnect(c, conn) {
+      if (!conn.params?.entry) return;
+      await entries[conn.params.entry](c);
+      await c.saveState({ immediate: true });
+      console.log(`at hang ${c.key[0]}`);
+      await new Promise(() => {});
+    },
+    onDisconnect: (c, conn) => void (conn.params?.entry && c.state.left++),
+    actions: { read: async (c) => ({ entered: c.state.guests + (await c.db.execute("SELECT n FROM guests"))[0].n, left: c.state.left }) },
+  }),
+  migrated: actor({
+    db: db({ onMigrate: migrations({ tableName: "versions", migrations: [{ version: 1, sql: "CREATE TABLE items (n)" }] }) }),
+    actions: { read: () => 0, advance: (c) => c.db.execute("UPDATE versions SET schema_version = 2").then(() => c.sleep()) },
+  }),
+  hoardingFlow: actor({
+    state: { text: "", outcome: "" },
+    queues: { jobs: queue() },
+    actions: { read: (c) => c.state.outcome },
+    run: workflow(async (flow) => {
+      const { body: waitMs } = await flow.queue.next("job");
+      const fill = async (c) => {
+        (c ?? flow).state.text = "x".repeat(16 << 20);
+        await delay(waitMs);
+        return "filled";
+      };
+      const { failure } = await flow.tryStep({ name: "fill", maxRetries: 1, run: fill });
+      await flow.step("note", async (c) => void ((c ?? flow).state.outcome = `${failure.attempts}, ${(c ?? flow).state.text.length}: ${failure.error.message}`));
+    }),
+  }),
   mailbox: actor({
     queues: { jobs: queue() },
     actions: { send: () => "sent", take: async (c) => (await c.queue.next()).body },

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { setTimeout as delay } from "node:timers/promises";
 import { EARLY_MS, ignore, open, rawSocket, reaches } from "./test-clients.mjs";
-import { PORT, PRELOAD, client, relay, startRunner } from "./test-harness.mjs";
+import { PORT, PRELOAD, client, line, relay, startRunner } from "./test-harness.mjs";
 
 /** Waits until the node lists a failure of the actor with each of these texts. Returns all that it lists. */
 async function failuresWith(id, ...texts) {
@@ -71,6 +71,21 @@ export const faults = {
     await failuresWith(id, "at most 16777216");
     assert.equal(await handle.read(), 5);
   },
+  async "a step that overfills the state fails"(key) {
+    // The save that is refused is that of the step's end, or one before it.
+    await Promise.all([0, 1500].map(async (waitMs) => {
+      const { handle } = await open("hoardingFlow", `${key}-${waitMs}`);
+      await handle.send("jobs", waitMs).catch(ignore);
+      while (!(await handle.read().catch(ignore))) await delay(100);
+      assert.match(await handle.read(), /^2, 0: .*at most 16777216/);
+    }));
+  },
+  async "the log says why a migrated actor cannot start on older code"(key) {
+    const { handle, id } = await open("migrated", key);
+    const logged = line((said) => said.includes(id) && /version 2 .* is newer than supported version 1.*Deploy code that has this migration/.test(said));
+    await handle.advance();
+    while (!(await Promise.race([logged, delay(200)]))) handle.read().catch(ignore);
+  },
   async "the failure of a statement names its cause"(key) {
     const { handle, id } = await open("clerk", key);
     await assert.rejects(handle.query("SELEKT"), { message: "An internal error occurred" });
@@ -108,6 +123,15 @@ export const faultKills = {
     await reaches("hang", key);
     await roomStaysAt(handle, { online: 3, left: "c's" });
     return async () => assert.deepEqual(await handle.read(), { online: 0, left: "a's b's c's d's" });
+  },
+  async "onDisconnect runs for an HTTP call whose onConnect has not ended"(key) {
+    const lobbies = await Promise.all(["state", "sql", "transaction", "begin"].map(async (entry) => {
+      const { handle, id } = await open("lobby", `${key}-${entry}`);
+      const headers = { "x-rivet-conn-params": JSON.stringify({ entry }) };
+      fetch(`http://127.0.0.1:${PORT}/gateway/${id}/action/read`, { method: "POST", headers, body: '{"args":[]}' }).catch(ignore);
+      return reaches("hang", `${key}-${entry}`).then(() => ({ handle }));
+    }));
+    return () => Promise.all(lobbies.map(async ({ handle }) => assert.deepEqual(await handle.read(), { entered: 1, left: 1 })));
   },
   async "onDisconnect runs once for a socket that may hibernate"(key) {
     const { handle, sockets } = await openRoom("hibernatingRoom", key, ["a"]);

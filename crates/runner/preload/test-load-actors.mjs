@@ -27,14 +27,28 @@ const working = (options) => actor({
   },
 });
 
-const insert = (c) => c.db.transaction((tx) => tx.execute("INSERT INTO orders VALUES (1)").then(() => true));
+/** The preload drops only a call that has waited so long. */
+const WAIT_MIN_MS = 1000;
+
+function insert(c) {
+  c.vars.lastOrder = performance.now();
+  console.log(`at order ${c.key[0]}`);
+  return c.db.transaction((tx) => tx.execute("INSERT INTO orders VALUES (1)").then(() => true));
+}
+
+/** Ends when only so many callers are left, and all orders are old enough to be dropped. */
+async function block(c, callers) {
+  await untilAllowed(c.key[0]);
+  while (c.conns.size > callers || performance.now() - c.vars.lastOrder <= WAIT_MIN_MS) await delay(10);
+}
 
 const ordering = actor({
   state: { paid: 0 },
+  createVars: () => ({}),
   db: db({ onMigrate: async (sql) => void (await sql.execute("CREATE TABLE IF NOT EXISTS orders (n)")) }),
   actions: {
     read: (c) => c.db.transaction(async (tx) => (await tx.execute("SELECT count(*) AS n FROM orders"))[0].n),
-    block: (c) => c.db.transaction(() => untilAllowed(c.key[0])),
+    block: (c, callers) => c.db.transaction(() => block(c, callers)),
     order: insert,
     payAndOrder: (c) => (c.state.paid++, insert(c)),
     orderAndPay: (c) => Promise.all([insert(c), delay(1).then(() => c.state.paid++)]),

@@ -1,30 +1,31 @@
 // The cases of test.mjs in which calls wait for a transaction.
 
 import assert from "node:assert/strict";
-import { setTimeout as delay } from "node:timers/promises";
 import { connect, ignore, letProceed, open, reaches } from "./test-clients.mjs";
-import { PORT } from "./test-harness.mjs";
+import { PORT, line } from "./test-harness.mjs";
 
 const post = (id, action, signal) => fetch(`http://127.0.0.1:${PORT}/gateway/${id}/action/${action}`, { method: "POST", body: '{"args":[]}', signal });
 
-/** An actor with an open transaction, and one that waits. That stores a row. */
-async function blocked(key) {
+/** An actor with an open transaction, and one that waits. That stores a row. `callers` counts all that stay. */
+async function blocked(key, callers) {
   const { handle, id } = await open("ordering", key);
   const { conn } = await connect(handle);
-  const calls = [handle.block()];
+  const calls = [handle.block(callers)];
   await reaches("work", key);
   calls.push(handle.order());
-  await delay(200);
+  await reaches("order", key);
   return { handle, id, conn, release: () => (letProceed(key), Promise.all(calls)) };
 }
 
 const leaving = (action, rows) => async (key) => {
-  const { handle, id, conn, release } = await blocked(key);
-  const staying = handle[action]();
+  const { handle, id, conn, release } = await blocked(key, 3);
+  const [staying, leave] = [handle[action](), new AbortController()];
   conn[action]().catch(ignore);
-  await post(id, action, AbortSignal.timeout(1200)).catch(ignore);
+  post(id, action, leave.signal).catch(ignore);
+  let orders = 0;
+  await line((text) => text === `at order ${key}` && ++orders === 3);
+  leave.abort();
   await conn.dispose();
-  await delay(500);
   await Promise.all([release(), staying]);
   assert.equal(await handle.read(), rows);
 };
@@ -37,12 +38,11 @@ export const overload = {
   "a call that has awaited something goes on without its caller": leaving("waitAndOrder", 4),
 
   async "calls are refused while 1,024 transactions wait"(key) {
-    const { handle, id, conn, release } = await blocked(key);
+    const { handle, id, conn, release } = await blocked(key, 2);
     const refusal = await Promise.race(Array.from({ length: 1100 }, () => conn.order().catch((error) => error)));
     assert.equal(refusal.code, "actor_overloaded");
     assert.match(await (await post(id, "order")).text(), new RegExp(`actor ${id} has not started the call: .*1024 transactions wait`));
     await conn.dispose();
-    await delay(1200);
     await release();
     assert.equal(await handle.read(), 1);
   },

@@ -12,12 +12,29 @@ const { RIVET_ENDPOINT, TO_BE_KILLED } = process.env;
 const logs = new Map();
 const logOf = (c) => logs.get(c.key[0]) ?? logs.set(c.key[0], []).get(c.key[0]);
 const post = (path) => once(http.request(RIVET_ENDPOINT + path, { method: "POST" }).end(), "response").then(([response]) => once(response.resume(), "end"));
+/** It answers later than a first retry is due. */
+const slow = http.createServer((_, response) => void delay(3000).then(() => response.end())).listen(0, "127.0.0.1").unref();
+const slowUrl = await once(slow, "listening").then(() => `http://127.0.0.1:${slow.address().port}`);
 
 const effects = {
   nothing() {},
   reads: (c) => Promise.all([c.state.count, c.kv.get("a"), c.db.execute("SELECT 1"), fetch(`${RIVET_ENDPOINT}/outside/read`)]),
   "refused fetch": () => fetch(`${RIVET_ENDPOINT}/missing`, { method: "POST" }),
-  "exported traces": () => post("/outside/v1/traces"),
+  async "exported traces"() {
+    const [{ OTLPTraceExporter }, { NodeTracerProvider, BatchSpanProcessor }] = await Promise.all(["exporter-trace-otlp-http", "sdk-trace-node"].map((name) => import(`@opentelemetry/${name}`)));
+    const provider = new NodeTracerProvider({ spanProcessors: [new BatchSpanProcessor(new OTLPTraceExporter({ url: `${RIVET_ENDPOINT}/outside/spans` }))] });
+    provider.getTracer("jobs").startSpan("job").end();
+    await provider.forceFlush();
+  },
+  async "a report to Sentry"() {
+    const { NodeClient, makeNodeTransport } = await import("@sentry/node");
+    const reporter = new NodeClient({ dsn: `${RIVET_ENDPOINT.replace("//", "//key@")}/outside/1`, transport: makeNodeTransport, integrations: [], stackParser: () => [] });
+    reporter.captureMessage("job");
+    await reporter.flush();
+  },
+  "a request to a path like that of an export": () => post("/outside/v1/logs"),
+  "a branch that reads until after the first delay": (c) => void fetch(slowUrl).then(() => c.state.count++),
+  "a branch whose request is open at the retry": () => void delay(1000).then(() => fetch(slowUrl, { method: "POST" })),
   "refused request": () => post("/missing"),
   "a wait beside the change of another call": () => delay(700),
   state: (c) => c.state.count++,
@@ -77,6 +94,14 @@ const worker = (more) => actor({
     untilNext: async (c) => (await c.cron.get("tick")).nextRunAt - logOf(c)[0].due,
     sql: (c, text) => c.db.execute(text),
     nap: (c) => c.sleep(),
+    /** Stores a job as if so many of its attempts had failed. The next start runs it. */
+    async inherit(c, isMessage, job, count) {
+      const id = isMessage ? (await c.queue.send("jobs", job)).id : await c.schedule.after(600_000, "work", job);
+      await c.db.execute("INSERT INTO _rivet_meta VALUES (?, CAST(? AS BLOB))", `clinch.tries.clinch.${isMessage ? "message" : "schedule"}.${id}`, JSON.stringify({ count }));
+      await c.db.execute("UPDATE _rivet_schedule_events SET trigger_at = ?", Date.now());
+      c.state.hasInherited = true;
+      c.sleep();
+    },
     leftovers: async (c) => (await c.db.execute("SELECT key FROM _rivet_meta WHERE key GLOB 'clinch.*' AND key NOT IN ('clinch.call', 'clinch.secret')")).map(({ key }) => key),
   },
   ...more,
@@ -93,6 +118,7 @@ export const workActors = {
   planner: worker(),
   looping: worker({ run: (c) => loop(c, "jobs", false) }),
   careful: worker({ run: (c) => loop(c, "jobs", true), options: { maxQueueSize: 2 } }),
+  heir: worker({ run: (c) => c.state.hasInherited && loop(c, "jobs", false) }),
   twoLoops: worker({ run: (c) => Promise.all([loop(c, "jobs", false), loop(c, "others", false)]) }),
   batching: worker({
     async run(c) {

@@ -50,8 +50,9 @@ const isListed = (effect) => async (key) => {
 };
 
 const CHANGES = ["state", "kept reference", "kv", "sql", "transaction", "schedule", "message", "call", "fetch", "unanswered fetch", "request", "socket"]
-  .concat("a branch that outlives the error", "a transaction that outlives the error");
-const NO_CHANGES = ["reads", "exported traces", "refused fetch", "refused request", "a wait beside the change of another call"];
+  .concat("a branch that outlives the error", "a transaction that outlives the error", "a request to a path like that of an export")
+  .concat("a branch that reads until after the first delay", "a branch whose request is open at the retry");
+const NO_CHANGES = ["reads", "exported traces", "a report to Sentry", "refused fetch", "refused request", "a wait beside the change of another call"];
 
 const keepsItsPlace = (type) => async (key) => {
   const { handle } = await open(type, key);
@@ -87,7 +88,24 @@ const goesOn = (type, job, text) => async (key) => {
   await tidied(handle);
 };
 
+/** The failure before the last retry keeps its job, and that of the last one lists it. */
+const runsOutOfRetries = (isMessage, retries) => async (key) => {
+  const [kept, last] = await Promise.all([retries - 1, retries].map(async (count) => {
+    const heir = await open("heir", `${key}-${count}`);
+    await heir.handle.inherit(isMessage, { failures: 1 }, count);
+    await attempts(heir.handle, 1);
+    return heir;
+  }));
+  assert.match((await listed(last.id))[0].message, new RegExp(`and ${retries + 1} attempts changed nothing: Error: job has failed`));
+  await tidied(last.handle);
+  const tries = () => kept.handle.sql("SELECT CAST(value AS TEXT) ->> 'count' AS count FROM _rivet_meta WHERE key GLOB 'clinch.tries.*'");
+  await until(tries, ([row]) => row?.count === retries);
+  assert.deepEqual(await sends(kept.id), []);
+};
+
 export const work = {
+  "a schedule is listed after its 12th retry": runsOutOfRetries(false, 12),
+  "a message is listed after its 6th retry": runsOutOfRetries(true, 6),
   ...Object.fromEntries(["planner", "looping", "careful"].map((type) => [`work that overfills the state is listed: ${type}`, goesOn(type, { effect: "overfill" }, /at most 16777216/)])),
   ...Object.fromEntries(["looping", "careful"].map((type) => [
     `a message is listed after a branch that outlives the error: ${type}`, goesOn(type, { effect: "a branch that outlives the error", failures: 1 }, /attempt 1 had changed/),

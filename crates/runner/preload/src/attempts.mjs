@@ -9,10 +9,8 @@ import { wrap } from "./wrap.mjs";
 /** @import { Handler } from "./handler.mjs" */
 /** @import { Native } from "./wrap.mjs" */
 
-/** How long a failed attempt waits for the answers to its requests. One that has none by then counts as a change. */
+/** How long a failed attempt waits for the answers to its requests. One that may change something, and has none by then, counts as a change. */
 const ANSWER_MS = 5000;
-/** Where OpenTelemetry and Sentry send their batches. Their timers have the async context of whoever has begun a batch. */
-const TELEMETRY = /\/(v1\/(traces|metrics|logs)|api\/\d+\/envelope\/?)(\?|$)/;
 /** The property of a request of `node:http` that takes the status of its answer. */
 const ANSWER = Symbol("answer");
 
@@ -21,23 +19,39 @@ export class Attempt {
   isChanged = false;
   /** @type {Set<Promise<unknown>>} Its requests that may change something, and have no answer yet. */
   requests = new Set();
+  /** @type {Set<Promise<unknown>>} Its other requests without an answer. What awaits them may change something. */
+  reads = new Set();
   /** Whether it has scheduled the action of its own handler. */
   hasSuccessor = false;
   #gate;
   #unsigned;
 
-  /** @param {Handler} handler */
-  constructor({ gate }) {
+  /**
+   * @param {Handler} handler
+   * @param {() => void} [beforeWrite] Runs when it begins a change or a transaction.
+   */
+  constructor({ gate }, beforeWrite) {
+    this.beforeWrite = beforeWrite;
     gate.authors.watch(gate.memory);
     gate.findChange();
     this.#gate = gate;
     this.#unsigned = gate.authors.unsigned;
   }
 
+  noteChange() {
+    this.beforeWrite?.();
+    this.isChanged = true;
+  }
+
+  get mayHaveChanged() {
+    return this.isChanged || this.requests.size > 0;
+  }
+
   async hasChanged() {
-    if (!this.isChanged && this.requests.size > 0) await Promise.race([Promise.all(this.requests), delay(ANSWER_MS, undefined, { ref: false })]);
+    const open = this.isChanged ? [] : [...this.requests, ...this.reads];
+    if (open.length > 0) await Promise.race([Promise.all(open), delay(ANSWER_MS, undefined, { ref: false })]);
     this.#gate.findChange();
-    return this.isChanged || this.requests.size > 0 || this.#gate.authors.unsigned !== this.#unsigned;
+    return this.mayHaveChanged || this.#gate.authors.unsigned !== this.#unsigned;
   }
 }
 
@@ -45,6 +59,9 @@ export class Attempt {
 export class Authors {
   /** Counts the changes that have bypassed `c.state`. They may be anybody's. */
   unsigned = 0;
+  /** Counts the changes that `run` has made. The history of a workflow has the steps of the first `recorded`. */
+  ofRun = 0;
+  recorded = 0;
   #isSigned = false;
   #isWatching = false;
 
@@ -60,8 +77,10 @@ export class Authors {
     this.#isWatching = true;
     /** @param {Native} store Its first state is only the stored one, decoded. */
     const watchStore = (store) => store && onAssignment(store, "state", (_, old) => {
-      if (old !== undefined) noteChange();
       this.#isSigned = true;
+      if (old === undefined) return;
+      noteChange();
+      if (handlers.getStore()?.what === "run") this.ofRun++;
     });
     watchStore(memory.persistState);
     onAssignment(memory, "persistState", watchStore);
@@ -81,22 +100,34 @@ function onAssignment(object, name, listener) {
 
 /** @param {Handler} [author] The one whose `c` makes the change, if a shared queue may run it in another async context. */
 export function noteChange(author) {
-  for (const handler of [handlers.getStore(), author]) if (handler?.attempt) handler.attempt.isChanged = true;
+  handlers.getStore()?.attempt?.noteChange();
+  author?.attempt?.noteChange();
 }
 
 /**
- * Notes a request of the running code. If it may be a change, returns what takes the status of its answer.
+ * Whether a request names its sender as the protocols of OpenTelemetry and Sentry ask of their exporters.
+ * Their timers have the async context of whoever has begun a batch.
+ * @type {(url: string, userAgent: string) => boolean}
+ */
+const isTelemetry = (url, userAgent) => userAgent.includes("OTel-OTLP-Exporter-") || new URLSearchParams(url.split("?")[1]).has("sentry_key");
+
+/**
+ * Notes a request of the running code. If that is an attempt, returns what takes the status of its answer.
  * @param {unknown} url
+ * @param {string | undefined} method
+ * @param {() => unknown} userAgent
  * @returns {((status?: number) => void) | undefined}
  */
-export function noteRequest(url, method = "GET") {
+export function noteRequest(url, method, userAgent) {
   const attempt = handlers.getStore()?.attempt;
-  if (!attempt || /^(GET|HEAD)$/i.test(method) || TELEMETRY.test(String(url))) return undefined;
+  if (!attempt || isTelemetry(String(url), String(userAgent()))) return undefined;
+  const isRead = /^(GET|HEAD)$/i.test(method ?? "GET");
+  const open = isRead ? attempt.reads : attempt.requests;
   let end = () => {};
-  const ended = new Promise((resolve) => (end = () => resolve(attempt.requests.delete(ended))));
-  attempt.requests.add(ended);
+  const ended = new Promise((resolve) => (end = () => resolve(open.delete(ended))));
+  open.add(ended);
   return (status = Infinity) => {
-    attempt.isChanged ||= status < 400;
+    if (!isRead && status < 400) attempt.noteChange();
     end();
   };
 }
@@ -122,7 +153,7 @@ export function wrapAttempts({ ConnHandle, Kv, Queue, Schedule }, { ClientReques
     return call();
   });
   wrap(ClientRequest, "end flushHeaders write", (request, call) => {
-    request[ANSWER] ??= noteRequest(request.path, request.method);
+    request[ANSWER] ??= noteRequest(request.path, request.method, () => request.getHeader("user-agent"));
     return call();
   });
   // A listener would change what happens to a response or an error that nobody else awaits.

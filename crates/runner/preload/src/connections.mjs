@@ -24,26 +24,26 @@ class Rows {
   known = new Map();
   /** @type {string[][]} */
   #unsent = [];
-  /** @type {Promise<void> | undefined} */
+  /** @type {Promise<unknown> | undefined} The commit of the newest row. */
   #last;
-  /** @type {Promise<void> | undefined} */
-  #next;
 
   /**
-   * Those that come during one commit share the next.
+   * Later writes of the actor follow it. Rows that come during one commit share the next.
    * @param {Gate} gate
    * @param {Native} conn
    */
   store(gate, conn) {
     const [key, row] = [CONNECTION + conn.id(), `${conn.params().toString("hex")} ${conn.state().toString("hex")}`];
-    if (this.known.get(key) === row) return undefined;
+    if (this.known.get(key) === row) return this.#last;
     this.known.set(key, row);
-    this.#unsent.push([key, row]);
-    const begin = () => {
-      this.#next = undefined;
-      return (this.#last = gate.execute(STORE, [JSON.stringify(this.#unsent.splice(0))]));
+    if (this.#unsent.push([key, row]) > 1) return this.#last;
+    const { database, transactions } = gate;
+    const write = () => {
+      const textValue = JSON.stringify(this.#unsent.splice(0));
+      return database.native().execute(STORE, [{ kind: "text", textValue }]);
     };
-    return (this.#next ??= gate.track(Promise.resolve(this.#last).then(begin, begin)));
+    // It would wait for a transaction, and that perhaps for what is behind it.
+    return (this.#last = gate.track(database.runOwn(write, !transactions.isWanted)));
   }
 
   /** @param {Native} conn Its row is deleted when the running handler has ended, and its changes are committed. */
@@ -111,17 +111,26 @@ export function withLostConnections({ onMigrate, onBeforeActorStart, onConnect, 
       const [rows, isSocket] = [rowsOf(gate), "sec-websocket-key" in (payload.request?.headers ?? {})];
       if (isSocket) await rows.store(gate, payload.conn);
       if (!onConnect) return;
-      const attempt = (handler.attempt = new Attempt(handler));
+      // A row for each HTTP call would cost two commits, so it gets one only before its first write.
+      const storeFirst = () => {
+        attempt.beforeWrite = undefined;
+        // Until the change is saved too, a crash would undo what has not happened.
+        if (handler.isRunning) rows.store(gate, payload.conn)?.then(() => isInHook && gate.confirmUnlessInTransaction()).catch(() => {});
+      };
+      const attempt = (handler.attempt = new Attempt(handler, isSocket ? undefined : storeFirst));
+      let isInHook = true;
       try {
         await onConnect(error, payload);
       } catch (thrown) {
         // RivetKit calls no `onDisconnect` for a connection that it has refused.
         rows.release(payload.conn);
+        attempt.beforeWrite = undefined;
         throw thrown;
+      } finally {
+        isInHook = false;
       }
       await handler.statements;
-      // A row for each HTTP call would cost two commits.
-      if (isSocket || handler.hasSent || gate.transactions.of(handler) || (await attempt.hasChanged())) await rows.store(gate, payload.conn);
+      if (!attempt.beforeWrite || handler.hasSent || (await attempt.hasChanged())) await rows.store(gate, payload.conn);
     },
     onDisconnectFinal: disconnect,
   };

@@ -15,6 +15,9 @@ const CAUSES_MAX = 16;
 const REPORTED_MAX = 4000;
 /** The codes of the preload's own errors, in any process. They have the group of a `UserError`, but are no decision of the program. */
 const OWN_CODES = /** @type {const} */ (["actor_overloaded", "node_too_old", "not_a_retry", "queue_not_declared", "state_too_large", "transaction_left_open"]);
+/** How RivetKit's `migrations()` refuses an actor after a roll-back, and the remedy that it does not name. */
+const NEWER_SCHEMA = /is newer than supported version \d+/;
+const KEEP_MIGRATION = "Deploy code that has this migration, also if you roll back the rest";
 
 /**
  * Logs and reports an exception that no caller is told of.
@@ -36,7 +39,7 @@ export function noteException(handler, { ctx, args, output }, thrown) {
     const isStop = code === "actor.aborted" || (handler.isLasting && ctx.aborted()) || handler.hasLostLastSave;
     // The node gets the message of a failed start from RivetKit, and hides it from callers if it has this code.
     if (kind === "start") {
-      if (described.code === "internal_error") change({ message: wellFormed(`\`${what}\`: ${cause}`) });
+      if (described.code === "internal_error") change({ message: wellFormed(`\`${what}\`: ${cause.replace(NEWER_SCHEMA, `$&. ${KEEP_MIGRATION}`)}`) });
     } else if (!handler.hasTimedOut && !isAnswer && !isStop) {
       reportFailure(ctx, handler, { code, cause, stack: cut(stacks, REPORTED_MAX) }, errors.some((error) => error.group) ? handler.failedCall : []);
     }

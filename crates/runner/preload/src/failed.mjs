@@ -135,10 +135,10 @@ export function hideRetries(callbacks) {
     const hook = callbacks[name];
     if (!hook) continue;
     /** @type {Callback} */
-    callbacks[name] = async (error, payload) => {
-      if (payload?.name === OWN_ACTION) return payload.output;
+    callbacks[name] = (error, payload) => {
+      if (payload?.name === OWN_ACTION) return Promise.resolve(payload.output);
       if (!payload?.ctx || !isOfNode(gateOf(payload.ctx), payload.conn, payload.params)) return hook(error, payload);
-      return name === "createConnState" ? Buffer.of(CBOR_NULL) : undefined;
+      return Promise.resolve(name === "createConnState" ? Buffer.of(CBOR_NULL) : undefined);
     };
   }
   return callbacks;

@@ -15,9 +15,10 @@ import { warn } from "./wrap.mjs";
 const AWAITS_MAX = 100;
 /** The actions that have had the warning of that limit, with their actor types. */
 const warned = new Set();
+const SETTLED = Promise.resolve();
 
 /** @type {(work: () => void) => void} Waits for all promise jobs. By then the code has asked for more storage, or awaits something else. */
-const whenIdle = (work) => queueMicrotask(() => process.nextTick(work));
+const whenIdle = (work) => void SETTLED.then(() => process.nextTick(work));
 
 /**
  * A start, a save, or something of a handler that waits for the storage.
@@ -53,7 +54,7 @@ export class Input {
 
   /** Whether the running code has a write that waits here. */
   get hasOwnWrite() {
-    return this.#queued.size > 0 && this.#queued.get(this.gate.database.caller()) === true;
+    return this.#queued.size > 0 && this.delaysWriteOf(this.gate.database.caller());
   }
 
   get delaysEvents() {
@@ -75,14 +76,14 @@ export class Input {
    * @param {Native} payload
    * @param {() => Promise<unknown>} call
    */
-  async run(handler, { args, output, cancelToken }, call) {
+  run(handler, { args, output, cancelToken }, call) {
     handler.cancelToken = cancelToken;
-    try {
-      return await (args && !output ? this.startUnlessOver(handler, call) : call());
-    } finally {
-      // Its schedule or message must not count as done before its writes have begun.
-      if (this.#queued.get(handler)) await handler.statements;
-    }
+    return args && !output ? this.startUnlessOver(handler, call) : call();
+  }
+
+  /** @param {Handler} handler Whether it has a write that waits here. */
+  delaysWriteOf(handler) {
+    return this.#queued.get(handler) === true;
   }
 
   /**

@@ -8,7 +8,7 @@ import { errorForCaller } from "./errors.mjs";
 import { handlers } from "./handler.mjs";
 import { gateOf } from "./ownership.mjs";
 import { KV_WRITES, SCHEDULE_WRITES } from "./versions.mjs";
-import { wrap } from "./wrap.mjs";
+import { atEnd, wrap } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Handler } from "./handler.mjs" */
 /** @import { Callback, Native } from "./wrap.mjs" */
@@ -34,8 +34,8 @@ const droppable = new WeakSet();
 
 /** @param {Gate} gate */
 function loadOf(gate) {
-  const load = loads.get(gate) ?? { calls: 0, transactions: 0, listed: -Infinity };
-  loads.set(gate, load);
+  let load = loads.get(gate);
+  if (!load) loads.set(gate, (load = { calls: 0, transactions: 0, listed: -Infinity }));
   return load;
 }
 
@@ -60,24 +60,22 @@ const withActions = (callbacks, change) => ({
 });
 
 /** @type {(callbacks: Native, timeoutMs?: number) => Native} Goes around all that a call waits for. Firings have no connection, and always run. */
-export const withLimit = (callbacks, timeoutMs = Infinity) => withActions(callbacks, (action) => async (error, payload) => {
+export const withLimit = (callbacks, timeoutMs = Infinity) => withActions(callbacks, (action) => (error, payload) => {
   if (!payload?.conn) return action(error, payload);
   const { ctx, conn } = payload;
   const gate = gateOf(ctx);
   const load = loadOf(gate);
-  if (load.calls >= CALLS_MAX) throw overloaded(`${notStarted(gate)}: it has ${CALLS_MAX} calls in flight`);
-  if (load.transactions >= TRANSACTIONS_MAX) throw overloaded(`${notStarted(gate)}: its queue is full, ${TRANSACTIONS_MAX} transactions wait`);
+  if (load.calls >= CALLS_MAX) return Promise.reject(overloaded(`${notStarted(gate)}: it has ${CALLS_MAX} calls in flight`));
+  if (load.transactions >= TRANSACTIONS_MAX) return Promise.reject(overloaded(`${notStarted(gate)}: its queue is full, ${TRANSACTIONS_MAX} transactions wait`));
   calls.set(payload, { ctx, conn, load, arrived: performance.now(), timeoutMs });
   load.calls++;
-  try {
-    return await action(error, payload);
-  } catch (thrown) {
+  const answer = action(error, payload);
+  answer.then(() => load.calls--, (/** @type {unknown} */ thrown) => {
+    load.calls--;
     // This call has run. It passes on the refusal of another one to the same actor.
     if (thrown instanceof Error && thrown.message.includes(notStarted(gate))) thrown.message = thrown.message.replaceAll(notStarted(gate), "an inner call was refused");
-    throw thrown;
-  } finally {
-    load.calls--;
-  }
+  });
+  return answer;
 });
 
 /** @type {(callbacks: Native) => Native} Goes directly around the program's actions. */
@@ -85,6 +83,8 @@ export const withoutAbandoned = (callbacks) => withActions(callbacks, (action) =
   const [call, handler] = [calls.get(payload), handlers.getStore()];
   if (!call || !handler) return action(error, payload);
   if (hasLeft(call)) return Promise.reject(dropped());
+  // Only a call behind a waiting transaction is dropped later.
+  if (call.load.transactions === 0) return action(error, payload);
   // That is after all promise jobs, and before any I/O can end.
   queueMicrotask(() => process.nextTick(() => fresh.delete(handler)));
   fresh.set(handler, { call, edits: handler.gate.edits });

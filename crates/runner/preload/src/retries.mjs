@@ -49,13 +49,13 @@ export function beginFiring(handler, fire) {
 }
 
 /**
- * The last attempt at some work, if that has changed something after its error. Then `keepWork` must get it again.
+ * The last attempt at some work, if that may have changed something after its error. Then `keepWork` must get it again.
  * @param {Gate} gate
  * @param {string} receipt
  */
 export function lateChange({ tries }, receipt) {
   const { count = 0, last } = tries.get(receipt) ?? {};
-  if (!last?.worker.attempt?.isChanged) return undefined;
+  if (!last?.worker.attempt?.mayHaveChanged) return undefined;
   tries.set(receipt, { count: count - 1 });
   return last;
 }

@@ -7,7 +7,7 @@ import { Buffer } from "node:buffer";
 import { setTimeout as delay } from "node:timers/promises";
 import { gateOf } from "./ownership.mjs";
 import { reportFailure } from "./reports.mjs";
-import { wrap } from "./wrap.mjs";
+import { atEnd, wrap } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Callback, Native } from "./wrap.mjs" */
 
@@ -62,7 +62,7 @@ export function noteRunningWork(callbacks, graceMs, timeoutMs) {
   const noted = (what, callback) => (error, payload) => {
     if (!payload?.ctx) return callback(error, payload);
     const end = begin(payload.ctx, payload.scheduledFire ? "schedule" : "call", what, timeoutMs);
-    return callback(error, payload).finally(end);
+    return atEnd(callback(error, payload), end);
   };
   for (const name of Object.keys(actions)) actions[name] = noted(name, actions[name]);
   callbacks.onBeforeActionResponse &&= noted("onBeforeActionResponse", onBeforeActionResponse);

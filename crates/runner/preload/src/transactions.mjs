@@ -89,6 +89,7 @@ export class Transactions {
     const { gate } = this;
     // RivetKit runs the migrations in a transaction at each start, before anything has changed.
     if (gate.isMigrating) return this.add(isManual);
+    handlers.getStore()?.attempt?.beforeWrite?.();
     gate.loadState();
     const isQueued = this.#spans.size > 0;
     const first = isQueued ? Promise.all([this.#lastEnd, this.current?.ended]).then(() => nextTurn()).then(() => this.#confirm()) : this.#confirm();

@@ -27,6 +27,17 @@ export function wrap(type, names, wrapper) {
   }
 }
 
+/**
+ * Calls `end` when a promise is settled, and returns that same promise. `finally` would make three more, and each costs the async context.
+ * @template T
+ * @param {Promise<T>} promise
+ * @param {() => unknown} end
+ */
+export function atEnd(promise, end) {
+  promise.then(end, end);
+  return promise;
+}
+
 /** @type {(text: string) => void} */
 export const warn = (text) => console.error(`clinch: warning: ${text}`);
 
