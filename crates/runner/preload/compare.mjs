@@ -30,7 +30,8 @@ fs.writeFileSync(
   const wallet = actor({
     db: db({ onMigrate: (sql) => sql.execute("CREATE TABLE IF NOT EXISTS wallet AS SELECT 0 AS n") }),
     options,
-    actions: { add: async (c) => void (await c.db.execute("UPDATE wallet SET n = ?", (await c.db.execute("SELECT n FROM wallet"))[0].n + 1)) },
+    // Each call changes the row, also if calls interleave. A lost update would need no commit.
+    actions: { add: (c) => c.db.execute("SELECT n FROM wallet").then(() => c.db.execute("UPDATE wallet SET n = n + 1")) },
   });
   setup({ use: { tally, wallet } }).start();`,
 );
