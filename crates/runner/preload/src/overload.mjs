@@ -8,7 +8,7 @@ import { errorForCaller } from "./errors.mjs";
 import { handlers } from "./handler.mjs";
 import { gateOf } from "./ownership.mjs";
 import { KV_WRITES, SCHEDULE_WRITES } from "./versions.mjs";
-import { atEnd, wrap } from "./wrap.mjs";
+import { wrap } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Handler } from "./handler.mjs" */
 /** @import { Callback, Native } from "./wrap.mjs" */
