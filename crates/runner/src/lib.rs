@@ -59,6 +59,10 @@ pub use socket::{CLIENT_MESSAGE_MAX, Connecting, MESSAGE_MAX, SKIP_READY_WAIT};
 pub use storage::{DEFAULT_POOL, HostedDatabase, creation_input, import};
 pub use tunnel::WINDOW;
 
+/// For a user who finds no runner. RivetKit does not print that it is refused, and another node may have refused it.
+pub const REFUSAL_HINT: &str = "A runner without the preload of `clinch runner` is refused, as with a bare `node server.mjs` or a \
+    replaced NODE_OPTIONS, unless `clinch pools set POOL --allow-plain` allows it";
+
 /// What a user must know when a runner connects without the preload.
 const PLAIN_WARNING: &str = "a runner is not durable: a crash can lose answered changes of `c.state`. It needs the preload of \
     `clinch runner -- COMMAND`, and RivetKit 2.3.19 or 3.0.0 on Node.js, Bun or Deno. Elsewhere, await \

@@ -455,7 +455,10 @@ impl Runners {
                 "pool {:?} has one, and an actor stays in the pool that its first caller named, until `clinch actors destroy` removes it",
                 runner.pool
             ),
-            None => "start one, as in `clinch runner -- node server.mjs`".to_owned(),
+            None => format!(
+                "start one, as in `clinch runner -- node server.mjs`. {}",
+                crate::REFUSAL_HINT
+            ),
         };
         format!("pool {pool:?} of namespace {namespace:?} has no runner for the actor {name:?}: {advice}")
     }

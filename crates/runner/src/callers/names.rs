@@ -80,8 +80,10 @@ impl Runners {
         let (began, mut changes) = (Instant::now(), self.directory.changes());
         // An example, or a type that only other nodes have.
         let is_rust = self.rust_types.contains(name) || self.cluster.has_rust_type(name);
-        let mut advice =
-            "For a TypeScript actor, start a runner, as in `clinch runner -- node server.mjs`".to_owned();
+        let mut advice = format!(
+            "For a TypeScript actor, start a runner, as in `clinch runner -- node server.mjs`. {}",
+            crate::REFUSAL_HINT
+        );
         loop {
             let pools = match self.is_enabled() {
                 true => self.pools.recent(namespace).await.map_err(super::not_executed)?,

@@ -47,9 +47,10 @@ impl UnknownPools<'_> {
                 runners.pools.check_complete(namespace)?;
                 let message = format!(
                     "pool {pool:?} of namespace {namespace:?} has never had a runner, so the actor {:?} was not created: check the \
-                     name of the pool, start a runner in it, or create it with `{}`",
+                     name of the pool, start a runner in it, or create it with `{}`. {}",
                     actor.name(),
-                    super::set_command(namespace, pool)
+                    super::set_command(namespace, pool),
+                    crate::REFUSAL_HINT
                 );
                 return Err(ActorError::new(group::GUARD, NO_RUNNER, message).into());
             }

@@ -21,8 +21,8 @@ use crate::storage::SocketId;
 const DURABLE: &str = "clinch.durable";
 /// What `--no-preload` appends to the version that RivetKit's native module announces.
 const NO_PRELOAD: &str = "+plain";
-/// The versions of the crate `rivetkit`, which keeps all data in SQL. It announces nothing else that sets it apart.
-const RUST_SDK: &str = "3.1.";
+/// The tested version of the crate `rivetkit`, which keeps all data in SQL. npm has no such version, and nothing else sets them apart.
+const RUST_SDK: &str = "3.1.1";
 /// Timeout for the first message of a runner.
 const HELLO_MAX: Duration = Duration::from_secs(10);
 /// Most runners of one node, and of one namespace there.
@@ -149,7 +149,7 @@ impl Runners {
             .as_ref()
             .and_then(|metadata| metadata["rivetkit"]["version"].as_str());
         let is_exempt = connecting.is_plain_on_purpose
-            || rivetkit.is_some_and(|version| version.ends_with(NO_PRELOAD) || version.starts_with(RUST_SDK));
+            || rivetkit.is_some_and(|version| version.ends_with(NO_PRELOAD) || version == RUST_SDK);
         let info = RunnerInfo {
             socket: SocketId(self.rng.u128() as u64),
             key,

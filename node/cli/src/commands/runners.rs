@@ -176,7 +176,10 @@ pub(crate) async fn runners(args: &RunnersArgs) -> Outcome {
                 &table(&head, &Vec::from_iter(runners.iter().map(row))),
             )?;
             if runners.is_empty() {
-                say("no runner is connected: start one, as in `clinch runner -- node server.mjs`");
+                say(&format!(
+                    "no runner is connected: start one, as in `clinch runner -- node server.mjs`. {}",
+                    clinch_runner::REFUSAL_HINT
+                ));
             }
             for (runner, name) in runners
                 .iter()

@@ -119,7 +119,11 @@ fn findings(runners: &[RunnerView], pools: &[PoolView]) -> Vec<Finding> {
     let is_used = |pool: &&PoolView| pool.name != "default" || pools.len() == 1;
     findings.extend(pools.iter().filter(is_empty).filter(is_used).map(|pool| {
         let found = format!("pool {:?} has no runner, so its actors do not answer", pool.name);
-        Finding::warn(ABOUT, found, "start one with `clinch runner -- COMMAND`")
+        let advice = format!(
+            "start one with `clinch runner -- COMMAND`. {}",
+            clinch_runner::REFUSAL_HINT
+        );
+        Finding::warn(ABOUT, found, advice)
     }));
     findings
 }

@@ -2,6 +2,7 @@
 
 mod check;
 mod supervisor;
+mod tripwire;
 mod trust;
 mod variables;
 mod warnings;
@@ -95,6 +96,7 @@ impl Program {
         };
         variables::add_preload(&mut command, module);
         wrapper::add(&mut command, &variables::node_option());
+        tripwire::add(&mut command, !self.no_preload);
         Ok(command)
     }
 

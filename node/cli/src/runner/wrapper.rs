@@ -1,6 +1,6 @@
 //! Keeps the preload where a script or `.npmrc` replaces `NODE_OPTIONS`: the first `node` of the PATH adds it again.
 //!
-//! Where that cannot be done, such a program is plain, and its node refuses it.
+//! Where that cannot be done, such a program fails (`tripwire`).
 
 use std::fs::{DirBuilder, Permissions};
 use std::io::Write as _;
@@ -21,9 +21,12 @@ pub(super) fn add(command: &mut Command, option: &str) {
     if is_direct || !folders.iter().any(|folder| folder.join("node").is_file()) {
         return;
     }
-    if let Some(own) = std::env::var_os("HOME").and_then(|home| write_below(Path::new(&home)))
-        && let Ok(path) = std::env::join_paths(std::iter::once(own).chain(folders))
-    {
+    let Some(own) = std::env::var_os("HOME").and_then(|home| write_below(Path::new(&home))) else {
+        return;
+    };
+    // The script goes on after the last place of its folder, which another `clinch runner` may have added.
+    let others = folders.iter().filter(|folder| **folder != own);
+    if let Ok(path) = std::env::join_paths(std::iter::once(&own).chain(others)) {
         command.env("PATH", path).env("CLINCH_PRELOAD_OPTION", option);
     }
 }

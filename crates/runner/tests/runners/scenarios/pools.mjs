@@ -1,7 +1,9 @@
 // What a pool admits by default: no plain runner, and no actor before its first runner.
+import { execFile } from "node:child_process";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { assert, unique, until } from "../lib/checks.mjs";
+import { promisify } from "node:util";
+import { PATIENCE_MS, assert, unique, until } from "../lib/checks.mjs";
 import { program } from "../lib/cluster.mjs";
 
 const inPool = async ({ gateway }, pool) => (await gateway.runners()).filter(({ name }) => name === pool);
@@ -53,6 +55,22 @@ const scenarios = {
 		assert.equal((await untilIn(t.cluster, "script")).durable, true, "durable");
 	},
 
+	async "runner and dev fail if their program loses the preload"(t) {
+		const { clinch, dir, gateway, port } = t.cluster;
+		const [node] = program();
+		// As Yarn does, a process with the preload runs a script whose `node` is not that of the PATH.
+		const manager = `require("node:child_process").spawn("env", ["NODE_OPTIONS=", ...process.argv.slice(1)], { stdio: "inherit" })
+			.on("exit", (code) => process.exit(code))`;
+		const fails = async (...args) => {
+			const options = { cwd: dir, env: { PATH: process.env.PATH }, timeout: PATIENCE_MS };
+			const { code, stderr } = await promisify(execFile)(clinch, [...args, "--", node, "-e", manager, ...program()], options).catch((error) => error);
+			assert.equal(code, 1, `the exit code of ${args[0]}`);
+			assert.match(stderr, /has lost the preload, because NODE_OPTIONS/, "its error");
+		};
+		await fails("runner", "--endpoint", gateway.url, "--pool", "lost");
+		await fails("dev", "--dir", join(dir, "lost"), "--port", `${port + 9}`, "--listen-port", `${port + 1009}`);
+	},
+
 	async "an actor that has never started leaves an unknown pool"(t) {
 		const [{ cluster }, key] = [t, unique()];
 		await t.runner(1, { pool: "right" });
@@ -73,6 +91,7 @@ const scenarios = {
 		for (const { outcome, body } of await Promise.all(wrong)) {
 			assert.equal(outcome, "503 guard.no_runner", "a call with an unknown pool");
 			assert.match(body.message, /clinch pools set defualt/, "its message");
+			assert.match(body.message, /NODE_OPTIONS.*--allow-plain/, "its hint at refused runners");
 		}
 		assert.equal(await cluster.gateway.idOf("counter", key), undefined, "the actor");
 		assert.equal((await increment(cluster, key, "default")).body.output, 1, "the count");
