@@ -12,7 +12,6 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::Program;
-use super::tripwire::Tripwire;
 use crate::exit::Outcome;
 use crate::local::process::Process;
 use crate::terminal::{announce, say};
@@ -40,7 +39,6 @@ pub(crate) struct Supervisor {
     /// An admin token, if the gateways require one.
     token: Option<String>,
     runners: Vec<Runner>,
-    tripwire: Tripwire,
 }
 
 struct Runner {
@@ -96,7 +94,6 @@ impl Supervisor {
             serverless,
             is_json,
             token: None,
-            tripwire: Tripwire::new(),
             runners: runners
                 .map(|(node, gateway)| Runner {
                     node,
@@ -115,10 +112,6 @@ impl Supervisor {
     /// Starts the processes, and returns when they have connected, one has ended, or a while has passed. Returns the names of all
     /// TypeScript actors. Call it on the main thread.
     pub(crate) async fn start(&self) -> Outcome<Vec<String>> {
-        self.tripwire.unless_tripped(Box::pin(self.connect())).await
-    }
-
-    async fn connect(&self) -> Outcome<Vec<String>> {
         let Some(first) = self.runners.first() else {
             return Ok(Vec::new());
         };
@@ -189,9 +182,7 @@ impl Supervisor {
         if self.is_json {
             command.stdout(std::io::stderr());
         }
-        let listening = self.tripwire.listen_to(&mut command);
-        let spawned = listening.and_then(|()| Process::spawn(command.into()));
-        let process = spawned.map_err(|error| self.program.cannot_run(&error))?;
+        let process = Process::spawn(command.into()).map_err(|error| self.program.cannot_run(&error))?;
         Ok(runner.process.lock().insert(Arc::new(process)).clone())
     }
 
@@ -204,13 +195,10 @@ impl Supervisor {
             .collect()
     }
 
-    /// Restarts each process that fails, unless it has lost the preload. Ends only with an error.
+    /// Restarts each process that fails. Ends only with an error.
     pub(crate) async fn watch(&self) -> Outcome {
-        let restarts = async {
-            try_join_all(self.runners.iter().map(|runner| self.restart(runner))).await?;
-            std::future::pending::<Outcome>().await
-        };
-        self.tripwire.unless_tripped(restarts).await
+        try_join_all(self.runners.iter().map(|runner| self.restart(runner))).await?;
+        std::future::pending().await
     }
 
     async fn restart(&self, runner: &Runner) -> Outcome {

@@ -55,20 +55,17 @@ const scenarios = {
 		assert.equal((await untilIn(t.cluster, "script")).durable, true, "durable");
 	},
 
-	async "runner and dev fail if their program loses the preload"(t) {
-		const { clinch, dir, gateway, port } = t.cluster;
+	async "the command fails if its program loses the preload"(t) {
+		const { clinch, dir, gateway } = t.cluster;
 		const [node] = program();
 		// As Yarn does, a process with the preload runs a script whose `node` is not that of the PATH.
 		const manager = `require("node:child_process").spawn("env", ["NODE_OPTIONS=", ...process.argv.slice(1)], { stdio: "inherit" })
 			.on("exit", (code) => process.exit(code))`;
-		const fails = async (...args) => {
-			const options = { cwd: dir, env: { PATH: process.env.PATH }, timeout: PATIENCE_MS };
-			const { code, stderr } = await promisify(execFile)(clinch, [...args, "--", node, "-e", manager, ...program()], options).catch((error) => error);
-			assert.equal(code, 1, `the exit code of ${args[0]}`);
-			assert.match(stderr, /has lost the preload, because NODE_OPTIONS/, "its error");
-		};
-		await fails("runner", "--endpoint", gateway.url, "--pool", "lost");
-		await fails("dev", "--dir", join(dir, "lost"), "--port", `${port + 9}`, "--listen-port", `${port + 1009}`);
+		const options = { cwd: dir, env: { PATH: process.env.PATH }, timeout: PATIENCE_MS };
+		const args = ["runner", "--endpoint", gateway.url, "--pool", "lost", "--", node, "-e", manager, ...program()];
+		const { code, stderr } = await promisify(execFile)(clinch, args, options).catch((error) => error);
+		assert.equal(code, 1, "its exit code");
+		assert.match(stderr, /has lost the preload, because NODE_OPTIONS/, "its error");
 	},
 
 	async "an actor that has never started leaves an unknown pool"(t) {
