@@ -1,11 +1,13 @@
 // The actors of test-work.mjs. A job says what each attempt does, and how many attempts throw.
 
+import { AsyncResource } from "node:async_hooks";
 import { once } from "node:events";
 import http from "node:http";
 import net from "node:net";
 import { setTimeout as delay } from "node:timers/promises";
 import { actor, queue, UserError } from "rivetkit";
 import { db } from "rivetkit/db";
+import * as undici from "undici";
 
 const { RIVET_ENDPOINT, TO_BE_KILLED } = process.env;
 /** By key, what has happened in this process. It is no change of an actor. */
@@ -15,6 +17,9 @@ const post = (path) => once(http.request(RIVET_ENDPOINT + path, { method: "POST"
 /** It answers later than a first retry is due. */
 const slow = http.createServer((_, response) => void delay(3000).then(() => response.end())).listen(0, "127.0.0.1").unref();
 const slowUrl = await once(slow, "listening").then(() => `http://127.0.0.1:${slow.address().port}`);
+
+/** Runs code as a web route does, in the async context of no actor. */
+const outside = AsyncResource.bind((work) => work());
 
 const effects = {
   nothing() {},
@@ -35,6 +40,12 @@ const effects = {
   "a request to a path like that of an export": () => post("/outside/v1/logs"),
   "a branch that reads until after the first delay": (c) => void fetch(slowUrl).then(() => c.state.count++),
   "a branch whose request is open at the retry": () => void delay(1000).then(() => fetch(slowUrl, { method: "POST" })),
+  "refused fetch of a Request with a body": () => fetch(new Request(`${RIVET_ENDPOINT}/missing`, { method: "POST", body: "text" })),
+  async "a fetch of other code on its connection"() {
+    const init = { method: "POST", dispatcher: new undici.Agent({ connections: 1 }) };
+    await Promise.all([fetch(`${RIVET_ENDPOINT}/missing`, init), outside(() => fetch(`${RIVET_ENDPOINT}/outside/post`, init))]);
+  },
+  "refused request of undici": () => undici.request(`${RIVET_ENDPOINT}/missing`, { method: "POST" }),
   "refused request": () => post("/missing"),
   "a wait beside the change of another call": () => delay(700),
   state: (c) => c.state.count++,
@@ -51,6 +62,8 @@ const effects = {
   fetch: () => fetch(`${RIVET_ENDPOINT}/outside/post`, { method: "POST" }),
   "unanswered fetch": () => void fetch(`${RIVET_ENDPOINT}/outside/post`, { method: "POST" }),
   request: () => post("/outside/post"),
+  "request of undici": () => undici.request(`${RIVET_ENDPOINT}/outside/post`, { method: "POST" }),
+  "fetch of undici": () => undici.fetch(`${RIVET_ENDPOINT}/outside/post`, { method: "POST" }),
   socket: () => once(net.connect(new URL(RIVET_ENDPOINT).port, "127.0.0.1").end("GET /outside/socket HTTP/1.0\r\n\r\n").resume(), "close"),
   successor: (c, job) => c.schedule.after(100, "work", job),
   refusal() {
@@ -127,6 +140,14 @@ export const workActors = {
     },
   }),
   stumbling: worker({ run: (c) => work(c, { name: "run", effect: c.key[0].endsWith("UserError") ? "refusal" : "state", failures: 1 }) }),
+  lobby: actor({
+    options: { onConnectTimeout: 500, createConnStateTimeout: 500 },
+    state: { users: 0 },
+    createConnState: (_, params) => delay(params?.loginMs ?? 0, {}),
+    onConnect: (c, conn) => void (conn.params && c.state.users++),
+    onDisconnect: (c, conn) => void (conn.params && c.state.users--),
+    actions: { read: (c) => c.state.users },
+  }),
   private: worker({
     run: (c) => loop(c, "jobs", false),
     onBeforeConnect(_, params) {

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { setTimeout as delay } from "node:timers/promises";
 import { ignore, open, reaches } from "./test-clients.mjs";
-import { PORT, client, line, relay } from "./test-harness.mjs";
+import { PORT, RUNTIME, client, line, relay } from "./test-harness.mjs";
 
 /** Longer than the delay of the first retry. */
 const NO_RETRY_MS = 2500;
@@ -51,8 +51,11 @@ const isListed = (effect) => async (key) => {
 
 const CHANGES = ["state", "kept reference", "kv", "sql", "transaction", "schedule", "message", "call", "fetch", "unanswered fetch", "request", "socket"]
   .concat("a branch that outlives the error", "a transaction that outlives the error", "a request to a path like that of an export")
-  .concat("a branch that reads until after the first delay", "a branch whose request is open at the retry");
-const NO_CHANGES = ["reads", "exported traces", "a report to Sentry", "refused fetch", "refused request", "a wait beside the change of another call"];
+  .concat("a branch that reads until after the first delay", "a branch whose request is open at the retry")
+  // Bun has its own undici, whose requests the preload does not see.
+  .concat(RUNTIME?.endsWith("bun") ? [] : ["request of undici", "fetch of undici"]);
+const NO_CHANGES = ["reads", "exported traces", "a report to Sentry", "refused fetch", "refused request", "a wait beside the change of another call"]
+  .concat("refused fetch of a Request with a body", "a fetch of other code on its connection", "refused request of undici");
 
 const keepsItsPlace = (type) => async (key) => {
   const { handle } = await open(type, key);

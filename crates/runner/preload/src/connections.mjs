@@ -22,6 +22,8 @@ const START_WAIT_MS = 2000;
 class Rows {
   /** @type {Map<string, string>} */
   known = new Map();
+  /** @type {Map<string, Promise<unknown> | undefined>} By id, the connections whose `onDisconnect` is still due, and what their `onConnect` waits for. */
+  due = new Map();
   /** @type {string[][]} */
   #unsent = [];
   /** @type {Promise<unknown> | undefined} The commit of the newest row. */
@@ -109,13 +111,15 @@ export function withLostConnections({ onMigrate, onBeforeActorStart, onConnect, 
     async onConnect(error, payload) {
       const [gate, handler] = [gateOf(payload.ctx), /** @type {Handler} */ (handlers.getStore())];
       const [rows, isSocket] = [rowsOf(gate), "sec-websocket-key" in (payload.request?.headers ?? {})];
-      if (isSocket) await rows.store(gate, payload.conn);
+      const [id, stored] = [payload.conn.id(), isSocket ? rows.store(gate, payload.conn) : undefined];
+      rows.due.set(id, stored);
+      if (stored) await stored;
       if (!onConnect) return;
       // A row for each HTTP call would cost two commits, so it gets one only before its first write.
       const storeFirst = () => {
         attempt.beforeWrite = undefined;
         // Until the change is saved too, a crash would undo what has not happened.
-        if (handler.isRunning) rows.store(gate, payload.conn)?.then(() => isInHook && gate.confirmUnlessInTransaction()).catch(() => {});
+        if (handler.isRunning && rows.due.has(id)) rows.store(gate, payload.conn)?.then(() => isInHook && gate.confirmUnlessInTransaction()).catch(() => {});
       };
       const attempt = (handler.attempt = new Attempt(handler, isSocket ? undefined : storeFirst));
       let isInHook = true;
@@ -123,6 +127,7 @@ export function withLostConnections({ onMigrate, onBeforeActorStart, onConnect, 
         await onConnect(error, payload);
       } catch (thrown) {
         // RivetKit calls no `onDisconnect` for a connection that it has refused.
+        rows.due.delete(id);
         rows.release(payload.conn);
         attempt.beforeWrite = undefined;
         throw thrown;
@@ -130,8 +135,18 @@ export function withLostConnections({ onMigrate, onBeforeActorStart, onConnect, 
         isInHook = false;
       }
       await handler.statements;
-      if (!attempt.beforeWrite || handler.hasSent || (await attempt.hasChanged())) await rows.store(gate, payload.conn);
+      const needsRow = !attempt.beforeWrite || handler.hasSent || (await attempt.hasChanged());
+      if (needsRow && rows.due.has(id)) await rows.store(gate, payload.conn);
     },
-    onDisconnectFinal: disconnect,
+    // RivetKit also runs it for a connection that is still opening, and a second time if the client leaves during a stop.
+    async onDisconnectFinal(error, payload) {
+      if (!payload) return disconnect(error, payload);
+      const [{ due }, id] = [rowsOf(gateOf(payload.ctx)), payload.conn.id()];
+      const stored = due.get(id);
+      // One that hibernates may have been opened in an earlier generation.
+      if (!due.delete(id) && !payload.conn.isHibernatable()) return undefined;
+      if (stored) await stored.catch(() => {});
+      return disconnect(error, payload);
+    },
   };
 }

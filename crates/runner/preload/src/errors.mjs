@@ -121,6 +121,12 @@ function logException(who, ctx, event) {
   console.error(text.replace(/[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu, escape));
 }
 
+/** @type {(hook: string, ms: number) => Error} As RivetKit's native module makes it. */
+export function hookTimeout(hook, ms) {
+  const [message, metadata] = [`callback \`${hook}\` timed out after ${ms} ms`, { callback_name: hook, duration_ms: ms }];
+  return new Error(ERROR_PREFIX + JSON.stringify({ group: "actor", code: "callback_timed_out", message, metadata, public: true }));
+}
+
 /**
  * An error in the form in which RivetKit's native module passes its text on to a client. It hides the text of other groups.
  * @param {typeof OWN_CODES[number]} code

@@ -50,8 +50,8 @@ export function beforeQuery(handler) {
 }
 
 /** The same for a write to a socket. It never rejects, because the socket may carry the bytes of others. */
-export function beforeWrite() {
-  noteChange();
+export function beforeWrite(isChange = true) {
+  if (isChange) noteChange();
   const handler = handlers.getStore();
   if (handler && !handler.isDetached && (handler.gate.failure || SOCKET_LIMIT.late.has(handler.gate))) noteEarlyWrites(handler.gate, 1);
   const waits = [handler?.gate, handler?.otherGate].map((gate) => gate && limitedWait(gate, SOCKET_LIMIT));

@@ -10,6 +10,7 @@ import { PASSED } from "./drivers.mjs";
 import { Handler, admitted, handlers } from "./handler.mjs";
 import { copyChunk, tails, writeLater } from "./requests.mjs";
 import { beforeWrite } from "./senders.mjs";
+import { ofUndici, watchUndici } from "./undici.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Native, Wrapper } from "./wrap.mjs" */
 
@@ -23,7 +24,7 @@ function wrapWrites(Stream) {
   wrap(Stream, "end write", (stream, call, args) => {
     if (admitted.getStore() === PASSED) ofDrivers.add(stream);
     const isRequest = ofDrivers.has(stream) || admitted.getStore()?.isOpen || (stream._httpMessage && !stream._httpMessage.writeHead);
-    const ready = args[0] && !isRequest && !stream._isStdio && !stream.isTTY && beforeWrite();
+    const ready = args[0] && !isRequest && !stream._isStdio && !stream.isTTY && beforeWrite(!ofUndici.has(stream));
     if (ready) bufferedWaits.set(stream, (bufferedWaits.get(stream) ?? new Set()).add(ready));
     if (bufferedWaits.has(stream) || tails.has(stream)) args[0] = copyChunk(args[0]);
     return call();
@@ -94,6 +95,7 @@ function wrapSessions(first) {
 export function wrapSockets() {
   const [{ Socket }, http2] = ["node:net", "node:http2"].map(createRequire(process.execPath));
   wrapWrites(Socket);
+  watchUndici();
   wrap(Socket, "emit", emitWithoutFailure);
   // A query may have opened the socket. Those of its listeners have not passed with it.
   wrap(Socket, "emit", (socket, call) => (admitted.getStore() === PASSED ? (ofDrivers.add(socket), admitted.run({ isOpen: false }, call)) : call()));

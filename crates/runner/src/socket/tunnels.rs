@@ -21,6 +21,8 @@ pub(crate) const PIECE_MAX: usize = 8 << 20;
 const NO_RERUN: &str = "x-clinch-marked";
 /// The requests that get that header. The preload cannot tell the last kind, which is raw, from an action.
 const NO_RERUN_PATHS: [&str; 3] = ["/action/", "/queue/", "/request/action/"];
+/// Begins the error with which a runner refuses a request or a WebSocket that has not reached its actor.
+const NOT_REACHED: &str = "envoy.actor_";
 
 /// Adds that header to a request for a durable runner.
 pub(super) fn announce_no_rerun(head: &mut RequestHead) {
@@ -33,6 +35,15 @@ pub(super) fn announce_no_rerun(head: &mut RequestHead) {
 /// The reason after which RivetKit's clients connect again.
 pub(crate) fn restarting() -> Close {
     Close::new(1012, "actor.restarting")
+}
+
+/// A WebSocket may still wait in the runner when its actor stops. RivetKit's clients would take the runner's refusal for final.
+fn for_client(close: Close) -> Close {
+    if close.reason.starts_with(NOT_REACHED) {
+        restarting()
+    } else {
+        close
+    }
 }
 
 /// What the caller must do after a message.
@@ -382,7 +393,7 @@ impl Tunnels {
                 vec![Down::Message(shared(&mut self.recent, frame))]
             }
             (Output::Close { hibernates: true, .. }, Kind::WebSocket { hibernates: true }) => return,
-            (Output::Close { close, .. }, Kind::WebSocket { .. }) => vec![Down::Close(close)],
+            (Output::Close { close, .. }, Kind::WebSocket { .. }) => vec![Down::Close(for_client(close))],
             _ => return,
         };
         let is_last = downs.last().is_some_and(Down::is_last);
@@ -473,7 +484,7 @@ fn response(mut head: ResponseHead) -> Vec<Down> {
             .find(|(known, _)| known.eq_ignore_ascii_case(name))
     };
     // The runner says that the request has not reached the actor. The answers of actors have the second header.
-    let is_refused = header("x-rivet-error").is_some_and(|(_, error)| error.starts_with("envoy.actor_"));
+    let is_refused = header("x-rivet-error").is_some_and(|(_, error)| error.starts_with(NOT_REACHED));
     if head.status == 503 && is_refused && header("x-rivet-actor-generation").is_none() {
         return vec![Down::Retry];
     }
@@ -503,4 +514,18 @@ fn response(mut head: ResponseHead) -> Vec<Down> {
             is_last: number == count && !has_chunks,
         });
     std::iter::once(Down::Response(head)).chain(pieces).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_websocket_that_has_not_reached_its_actor_may_connect_again() {
+        let reason_after = |reason: &str| for_client(Close::new(1011, reason)).reason;
+        for refusal in ["envoy.actor_generation_mismatch", "envoy.actor_not_found"] {
+            assert_eq!(reason_after(refusal), "actor.restarting");
+        }
+        assert_eq!(reason_after("user.forbidden"), "user.forbidden");
+    }
 }

@@ -2,9 +2,13 @@
 import { assert, until } from "../lib/checks.mjs";
 import { MAILERS, explain } from "./visitors.mjs";
 
+const WORK = `
+	SELECT 'schedule ' || event_id AS work, trigger_at AS data FROM _rivet_schedule_events UNION ALL SELECT 'message ' || id, hex(body) FROM _rivet_queue
+	UNION ALL SELECT key, CAST(value AS TEXT) FROM _rivet_meta WHERE key GLOB 'clinch.*.*'`;
+
 export class NaiveInvariants {
-	constructor({ visitors, providers, faults, restarts }) {
-		Object.assign(this, { visitors, providers, faults, restarts });
+	constructor({ cluster, visitors, providers, faults, restarts }) {
+		Object.assign(this, { cluster, visitors, providers, faults, restarts });
 	}
 
 	/** nginx may have sent the call to any node, also to one that is still starting. */
@@ -42,8 +46,22 @@ export class NaiveInvariants {
 	async #untilMailed(type) {
 		const jobs = this.visitors.calls.filter((call) => call.type === type && !call.error);
 		assert.ok(jobs.length > 0 && this.providers.refusedMails > 0, "no job has met an outage");
-		await untilNone(`of ${jobs.length} acknowledged mails are not sent`, () => jobs.map(({ id }) => id).filter((id) => !this.providers.accepted.mail.has(id)));
+		const unsent = () => jobs.map(({ id }) => id).filter((id) => !this.providers.accepted.mail.has(id));
+		await untilNone(`of ${jobs.length} acknowledged mails are not sent`, unsent).catch(async (error) => {
+			throw new Error([error.message, ...(await this.#traces(type, unsent()))].join("\n     "));
+		});
 		return `${jobs.length} mails`;
+	}
+
+	/** What tells whether these mails are failed, lost, or still waiting. */
+	async #traces(type, ids) {
+		const commands = [["sends", "ls"], ["actors", "sql", type, "main", WORK]];
+		const printed = await Promise.all(commands.map((args) => this.cluster.command(...args).catch(String)));
+		return [
+			...ids.slice(0, 4).map((id) => `${id} was refused at: ${this.providers.refusals.get(id)?.join(", ") ?? "no time"}`),
+			`it is ${Date.now()}; the failed work, and the actor's schedules, messages and receipts:`,
+			...printed.flatMap((text) => text.trimEnd().split("\n").slice(0, 20)),
+		];
 	}
 
 	async #untilBilled() {

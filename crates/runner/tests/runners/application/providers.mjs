@@ -14,6 +14,8 @@ export class Providers {
 	/** The ids that each service has accepted. */
 	accepted = { mail: new Set(), report: new Set(), model: new Set() };
 	refusedMails = 0;
+	/** By id, the times at which each mail was refused. */
+	refusals = new Map();
 	#outageBegan = -Infinity;
 	#hurry = Promise.withResolvers();
 
@@ -31,6 +33,7 @@ export class Providers {
 	async #answer(request, response) {
 		const [, service, id] = request.url.split("/");
 		if (service === "mail" && Date.now() < this.#outageBegan + OUTAGE_MS) {
+			this.refusals.set(id, [...(this.refusals.get(id) ?? []), new Date().toISOString()]);
 			// In one case `fetch` throws, and in the other the program.
 			if (this.refusedMails++ % 2) response.writeHead(503).end();
 			else response.destroy();

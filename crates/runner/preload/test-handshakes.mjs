@@ -1,0 +1,47 @@
+// The cases of test.mjs about the hooks of a connection. RivetKit's client gives up for good after most errors of its handshake.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { setTimeout as delay } from "node:timers/promises";
+import { EARLY_MS, open } from "./test-clients.mjs";
+import { PORT, client, relay } from "./test-harness.mjs";
+
+/** Longer than the limits of the hooks of `lobby`. */
+const STALL_MS = 1200;
+
+const opened = (conn) => new Promise((resolve, reject) => (conn.onOpen(resolve), conn.onError(reject)));
+
+export const handshakes = {
+  async "a slow commit is no timeout of a hook"(key) {
+    const { handle, id } = await open("lobby", key);
+    relay.hold(id);
+    const conn = client.lobby.getForId(id, { params: {} }).connect();
+    const stall = once(relay, `commit ${id}`).then(() => delay(STALL_MS)).then(() => relay.release(id));
+    try {
+      await Promise.all([stall, opened(conn)]);
+      assert.equal(await handle.read(), 1);
+    } finally {
+      await conn.dispose();
+    }
+  },
+  async "onDisconnect runs once if the client leaves during a stop"(key) {
+    const { handle, id } = await open("lobby", key);
+    const conn = client.lobby.getForId(id, { params: {} }).connect();
+    await opened(conn);
+    await open("lobby", key);
+    relay.hold(id);
+    const stop = { method: "POST", headers: { "content-type": "application/json" }, body: "{}" };
+    await Promise.all([once(relay, `commit ${id}`), fetch(`http://127.0.0.1:${PORT}/actors/${id}/sleep?namespace=default`, stop)]);
+    await conn.dispose();
+    await delay(EARLY_MS);
+    relay.release(id);
+    assert.equal(await handle.read(), 0);
+  },
+  async "a slow hook has its timeout"(key) {
+    const handle = client.lobby.getOrCreate([key], { params: { loginMs: 60_000 } });
+    const timeout = { group: "actor", code: "callback_timed_out" };
+    const conn = handle.connect();
+    await assert.rejects(opened(conn), timeout).finally(() => conn.dispose());
+    await assert.rejects(handle.read(), timeout);
+  },
+};
