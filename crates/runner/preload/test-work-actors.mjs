@@ -52,6 +52,15 @@ const effects = {
   "kept reference": (c) => c.vars.kept.count++,
   "a branch that outlives the error": (c) => void delay(300).then(() => c.state.count++),
   "a transaction that outlives the error": (c) => void c.db.transaction((tx) => delay(300).then(() => tx.execute("INSERT INTO items VALUES (1)"))),
+  async "a message on a busy runner"(c) {
+    await c.queue.send("jobs", { name: "b" });
+    const end = Date.now() + 3000;
+    const block = () => {
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 150);
+      if (Date.now() < end) setImmediate(block);
+    };
+    block();
+  },
   overfill: (c) => (c.state.text = "x".repeat(16 << 20)),
   kv: (c) => c.kv.put("a", "b"),
   sql: (c) => c.db.execute("INSERT INTO items VALUES (1)"),

@@ -218,6 +218,13 @@ export const work = {
   },
 };
 
+/** It blocks the runner, so no other test may run beside it. */
+export async function busyRunnerRestartsRun() {
+  const { handle } = await open("careful", "busy");
+  await handle.send("jobs", { name: "a", effect: "a message on a busy runner", failures: 1 });
+  assert.equal(await names(handle, 2), "a b");
+}
+
 export const workKills = {
   async "running recurring schedule"(key) {
     const { handle } = await open("planner", key);

@@ -13,7 +13,7 @@ import { laps } from "./loops.mjs";
 import { FAILED, FIRING, MESSAGE, SCHEDULE, SECRET, SQL, TRIES } from "./own-sql.mjs";
 import { commit } from "./own-writes.mjs";
 import { GATE, adopt, gateOf } from "./ownership.mjs";
-import { restartRun } from "./restarts.mjs";
+import { restartRun, watchRestart } from "./restarts.mjs";
 import { keepWork, lateChange } from "./retries.mjs";
 import { features } from "./versions.mjs";
 import { wrap } from "./wrap.mjs";
@@ -118,6 +118,7 @@ export async function settleHandler(handler, failure) {
   if (isAborted(gate) && (work.length === 0 || describe(failure.thrown).isAbort)) return settle(gate, receipts);
   const kept = keepAndRestart(handler, work, failure.thrown).catch((error) => gate.ctx && gate.report(error));
   await Promise.all([withReceipts(gate, kept), settle(gate, receipts.filter((receipt) => !work.includes(receipt)))]);
+  if (handler.isReplaced) void withReceipts(gate, watchRestart(gate, () => isAborted(gate))).catch((error) => gate.ctx && gate.report(error));
 }
 
 /**
