@@ -96,11 +96,13 @@ fn is_open(gateway: &Gateway) -> bool {
     gateway.backend.authorize_metrics(None).is_ok()
 }
 
-/// The first check of every request. Without tokens, it must be from the audience of the gateway. A foreign page loses its cookies.
+/// The first check of every request. Without tokens, the gateway must be open to its sender. A foreign page loses its cookies.
 pub(crate) fn screen(gateway: &Gateway, request: &mut Request, allowed: &[String]) -> Result<(), HttpError> {
-    if let Some(reason) = gateway.audience.refusal(request, allowed)
+    if let Some(reason) = gateway.open_to.refusal(request, allowed)
         && is_open(gateway)
     {
+        // A node that has not heard from its cluster may yet learn of tokens, so the caller must be told to try again.
+        gateway.backend.authorize(None, Scope::Admin, None)?;
         // A browser does not show the response to the page.
         gateway
             .first_stranger

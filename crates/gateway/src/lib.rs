@@ -47,8 +47,8 @@ mod socket;
 mod state;
 mod table;
 
-pub use self::http::audience::Audience;
 pub use self::http::cors::as_sent as origins_as_sent;
+pub use self::http::open_to::OpenTo;
 pub use self::http::tls::{Tls, TlsError};
 pub use access_request::{AccessRequest, NewToken};
 pub use axum::Router;

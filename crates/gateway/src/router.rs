@@ -25,8 +25,8 @@ use crate::audit::Act;
 use crate::backend::{Backend, BoxFuture};
 use crate::config::GatewayConfig;
 use crate::http::address::{self, Address, shown};
-use crate::http::audience::Audience;
 use crate::http::error::HttpError;
+use crate::http::open_to::OpenTo;
 use crate::http::{cors, drain_body};
 use crate::limits::backlog::{Backlogs, Streamed};
 use crate::limits::per_address::Client;
@@ -58,10 +58,10 @@ fn new_gateway(
     backend: Arc<dyn Backend>,
     config: GatewayConfig,
     memory: MemoryCheck,
-    audience: Audience,
+    open_to: OpenTo,
 ) -> Arc<Gateway> {
     let table = Table(built_in_routes().into_iter().chain(backend.routes()).collect());
-    Arc::new(Gateway::new(backend, config, table, memory, audience))
+    Arc::new(Gateway::new(backend, config, table, memory, open_to))
 }
 
 /// What [`serve`](crate::serve) answers: a gateway, or any router.
@@ -78,17 +78,17 @@ pub struct Routes {
 impl Routes {
     /// The same answers as those of [`router`], at a lower cost.
     pub fn new(backend: Arc<dyn Backend>, config: GatewayConfig) -> Self {
-        Self::within(Arc::new(|_| None), backend, config, Audience::ThisMachine)
+        Self::within(Arc::new(|_| None), backend, config, OpenTo::ThisMachine)
     }
 
-    /// As [`Routes::new`], within a memory budget, and for any audience.
+    /// As [`Routes::new`], within a memory budget, and open to any senders.
     pub fn within(
         memory: MemoryCheck,
         backend: Arc<dyn Backend>,
         config: GatewayConfig,
-        audience: Audience,
+        open_to: OpenTo,
     ) -> Self {
-        let gateway = new_gateway(backend, config, memory, audience);
+        let gateway = new_gateway(backend, config, memory, open_to);
         let routed = gateway.clone();
         // A service needs fewer copies of the request than a handler of axum.
         let router = Router::new().fallback_service(tower::service_fn(move |request: Request| {
@@ -197,13 +197,13 @@ pub fn embedded(
     memory: MemoryCheck,
     backend: Arc<dyn Backend>,
     config: GatewayConfig,
-    audience: Audience,
+    open_to: OpenTo,
     stop: CancellationToken,
     tracker: TaskTracker,
 ) -> (Router, Embedded) {
     let backlogs = Backlogs::new(&config);
     let context = ConnectionContext::new(&config, stop, tracker, Client::unlimited(), backlogs);
-    let open = Arc::new(RwLock::new(Some(new_gateway(backend, config, memory, audience))));
+    let open = Arc::new(RwLock::new(Some(new_gateway(backend, config, memory, open_to))));
     let embedded = Embedded(open.clone());
     let router = Router::new().fallback(move |mut request: Request| {
         if ConnectionContext::is_needed_by(&request) {

@@ -14,10 +14,10 @@ use tokio_util::task::TaskTracker;
 use crate::audit::UnknownCallers;
 use crate::backend::Backend;
 use crate::config::GatewayConfig;
-use crate::http::audience::Audience;
 use crate::http::body::Bodies;
 use crate::http::cors;
 use crate::http::error::HttpError;
+use crate::http::open_to::OpenTo;
 use crate::http::write_timeout::Reading;
 use crate::limits::backlog::Backlogs;
 use crate::limits::in_transit::InTransit;
@@ -45,8 +45,8 @@ pub(crate) enum NoStream {
 pub(crate) struct Gateway {
     pub(crate) backend: Arc<dyn Backend>,
     pub(crate) config: GatewayConfig,
-    pub(crate) audience: Audience,
-    /// Warns of the first request from outside of the audience.
+    pub(crate) open_to: OpenTo,
+    /// Warns of the first request that `open_to` refuses.
     pub(crate) first_stranger: Once,
     pub(crate) metrics: RequestMetrics,
     pub(crate) bodies: Bodies,
@@ -68,11 +68,11 @@ impl Gateway {
         mut config: GatewayConfig,
         table: Table,
         memory: MemoryCheck,
-        audience: Audience,
+        open_to: OpenTo,
     ) -> Self {
         config.allowed_origins = cors::as_sent(&config.allowed_origins);
         Self {
-            audience,
+            open_to,
             first_stranger: Once::new(),
             metrics: RequestMetrics::new(),
             bodies: Bodies::new(&config),

@@ -40,6 +40,9 @@ fn dev_takes_its_settings_from_variables_but_not_its_place() {
         ("CLINCH_HTTP_ALLOWED_ORIGINS", "https://app.example"),
         ("CLINCH_DATA_DIR", "real"),
         ("CLINCH_GATEWAY", "127.0.0.1:1"),
+        ("CLINCH_BACKUP_TARGET", "real"),
+        ("CLINCH_CLUSTER_AWAIT_RESTORE", "true"),
+        ("CLINCH_HTTP_CLIENT_ENDPOINT", "https://real.example"),
     ]);
     let node = Running::start_command(command, dir.path().join("log"));
     assert_eq!(node.line(), "ready");
@@ -53,6 +56,8 @@ fn dev_takes_its_settings_from_variables_but_not_its_place() {
         headers.map(|header| curl(&["-H", header, &url]).0),
         [200, 403, 403]
     );
+    let (status, metadata) = curl(&[&format!("http://127.0.0.1:{port}/metadata")]);
+    assert!(status == 200 && !metadata.contains("real.example"), "{metadata}");
     assert!(!dir.path().join("real").exists());
 }
 

@@ -13,7 +13,13 @@ fn wait_for_admission_is_reported_on_every_route_and_then_the_node_serves() {
     let _second = nodes.start(2, "");
     nodes.wait_for(2, "/ready", 503, &nodes.address(1));
     assert_eq!(nodes.get(2, "/health").0, 200);
+    // The cluster may have tokens, so a client of a proxy is not refused for good.
+    let forwarded = || {
+        let url = format!("{}/namespaces", nodes.gateway(2));
+        curl(&["-H", "x-forwarded-for: 192.0.2.1", &url])
+    };
     for (status, body) in [
+        forwarded(),
         nodes.increment(2, "a"),
         nodes.get(2, "/actors?name=counter"),
         nodes.get(2, "/namespaces"),
@@ -28,6 +34,7 @@ fn wait_for_admission_is_reported_on_every_route_and_then_the_node_serves() {
     let _first = nodes.start(1, "");
     nodes.wait_for(2, "/ready", 200, "");
     assert_eq!(nodes.increment(2, "a").0, 200);
+    assert_eq!(forwarded().0, 403);
 }
 
 #[test]

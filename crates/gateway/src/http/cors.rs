@@ -6,7 +6,7 @@
 //! The response repeats the origin of the request, never `*`, because clients send manager calls with credentials
 //! "include". A foreign page loses its cookies (`cookies`), so this allows it nothing beyond what its own token allows.
 //!
-//! With a list of origins, or without tokens (`audience`, `access`), requests from other origins are refused and
+//! With a list of origins, or without tokens (`open_to`, `access`), requests from other origins are refused and
 //! not just left without headers, because a browser sends many requests, and opens every WebSocket, without a
 //! pre-flight. The pages of the gateway itself are allowed only over https, or if their host is an IP address or `localhost`: an
 //! attacker can make any other name resolve to this gateway (DNS rebinding), and a page of that name would seem to be

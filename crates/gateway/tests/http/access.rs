@@ -1,6 +1,6 @@
 //! Who may use which route. The tests walk the OpenAPI document, so they cover new routes, too.
 
-use clinch_gateway::{Audience, GatewayConfig};
+use clinch_gateway::{GatewayConfig, OpenTo};
 
 use crate::client::Server;
 use crate::support::memory::{Memory, TOKEN, lock};
@@ -131,7 +131,7 @@ async fn no_route_answers_before_it_has_checked_the_token() {
 }
 
 #[tokio::test]
-async fn without_tokens_each_route_serves_only_the_audience_and_with_them_only_the_token_counts() {
+async fn without_tokens_each_route_refuses_strangers_and_with_them_only_the_token_counts() {
     let routes = guarded_routes(&Server::start().await, ID).await;
     let mut lines = Vec::from_iter(
         routes
@@ -153,10 +153,10 @@ async fn without_tokens_each_route_serves_only_the_audience_and_with_them_only_t
     lines.extend(sockets.map(|path| (format!("GET {path}"), WEB_SOCKET, false)));
     lines.push(("OPTIONS /actors".to_owned(), PLAIN, false));
     let listener = Server::with(Memory::default(), listing()).await;
-    let mounted = Server::mounting(Audience::Nobody, Memory::default(), listing()).await;
+    let mounted = Server::mounting(OpenTo::Nobody, Memory::default(), listing()).await;
     let guarded = [
         Server::with(Memory::guarded(), listing()).await,
-        Server::mounting(Audience::Nobody, Memory::guarded(), listing()).await,
+        Server::mounting(OpenTo::Nobody, Memory::guarded(), listing()).await,
     ];
     let tokens: [Headers; 3] = [&[], &[("x-rivet-token", "wrong")], &[("x-rivet-token", TOKEN)]];
     for (number, (line, own, needs_token)) in lines.iter().enumerate() {
@@ -242,7 +242,7 @@ async fn an_actor_gets_cookies_only_from_its_own_origin_and_listed_ones() {
 
 #[tokio::test]
 async fn a_foreign_page_may_call_actors_of_an_insecure_gateway_but_not_administer_it() {
-    let server = Server::serving(Audience::Anybody, Memory::recording(), GatewayConfig::default()).await;
+    let server = Server::serving(OpenTo::Anybody, Memory::recording(), GatewayConfig::default()).await;
     let pages: [&[(&str, &str)]; 4] = [
         &[
             ("origin", "https://other.example"),

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_gateway::{Audience, GatewayConfig, MemoryCheck, Network, Routes, Tls, embedded, serve_behind};
+use clinch_gateway::{GatewayConfig, MemoryCheck, Network, OpenTo, Routes, Tls, embedded, serve_behind};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -34,21 +34,21 @@ impl Server {
     }
 
     pub(crate) async fn behind(proxies: Vec<Network>, memory: Memory, config: GatewayConfig) -> Self {
-        Self::of(proxies, Audience::ThisMachine, false, memory, config).await
+        Self::of(proxies, OpenTo::ThisMachine, false, memory, config).await
     }
 
-    pub(crate) async fn serving(audience: Audience, memory: Memory, config: GatewayConfig) -> Self {
-        Self::of(Vec::new(), audience, false, memory, config).await
+    pub(crate) async fn serving(open_to: OpenTo, memory: Memory, config: GatewayConfig) -> Self {
+        Self::of(Vec::new(), open_to, false, memory, config).await
     }
 
     /// A server whose router is an embedded gateway.
-    pub(crate) async fn mounting(audience: Audience, memory: Memory, config: GatewayConfig) -> Self {
-        Self::of(Vec::new(), audience, true, memory, config).await
+    pub(crate) async fn mounting(open_to: OpenTo, memory: Memory, config: GatewayConfig) -> Self {
+        Self::of(Vec::new(), open_to, true, memory, config).await
     }
 
     async fn of(
         proxies: Vec<Network>,
-        audience: Audience,
+        open_to: OpenTo,
         is_mounted: bool,
         memory: Memory,
         config: GatewayConfig,
@@ -64,13 +64,13 @@ impl Server {
                 budget,
                 memory.clone(),
                 config.clone(),
-                audience,
+                open_to,
                 stop.clone(),
                 tracker.clone(),
             );
             Routes::from(router)
         } else {
-            Routes::within(budget, memory.clone(), config.clone(), audience)
+            Routes::within(budget, memory.clone(), config.clone(), open_to)
         };
         tracker.spawn(serve_behind(
             proxies,

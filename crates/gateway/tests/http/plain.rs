@@ -1,6 +1,6 @@
 //! Routes about the node, and the headers of every response.
 
-use clinch_gateway::{Audience, GatewayConfig};
+use clinch_gateway::{GatewayConfig, OpenTo};
 use clinch_types::{CallOp, Wait, limits};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -137,7 +137,7 @@ async fn a_preflight_is_answered_on_every_path_without_a_token() {
 
 #[tokio::test]
 async fn every_answer_echoes_the_origin_errors_included() {
-    let server = Server::serving(Audience::Anybody, Memory::default(), GatewayConfig::default()).await;
+    let server = Server::serving(OpenTo::Anybody, Memory::default(), GatewayConfig::default()).await;
     let id = server.actor("counter", "k").await;
     for line in [
         "GET /metadata".to_owned(),

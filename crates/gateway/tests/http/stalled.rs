@@ -330,7 +330,7 @@ async fn socket_beyond_the_memory_budget_is_refused_with_the_setting() {
         check,
         Arc::new(Memory::default()),
         GatewayConfig::default(),
-        clinch_gateway::Audience::ThisMachine,
+        clinch_gateway::OpenTo::ThisMachine,
     );
     let mut sockets = Vec::new();
     for expected in ["Init", "guard.service_unavailable#memory-mib=100"] {

@@ -24,7 +24,7 @@ pub(super) const READY_MAX: Duration = Duration::from_secs(60);
 
 /// The settings that no variable changes. The variables of a machine or an image may be those of a real node. The program itself reads
 /// that of the log.
-const OWN_SETTINGS: [&str; 13] = [
+const OWN_SETTINGS: [&str; 17] = [
     "node",
     "data-dir",
     "cert-dir",
@@ -38,6 +38,10 @@ const OWN_SETTINGS: [&str; 13] = [
     "cluster.expect-nodes",
     "cluster.replicas",
     "cluster.join",
+    "cluster.regions",
+    "cluster.await-restore",
+    "backup.target",
+    "http.client-endpoint",
 ];
 
 /// Run one node, for development
@@ -45,7 +49,7 @@ const OWN_SETTINGS: [&str; 13] = [
 #[command(
     after_help = "Examples:\n  clinch dev --dir ./clinch-data\n  clinch dev -- node --watch server.ts\n\n\
                         The gateway needs no token. It serves only the programs of this machine, and pages on localhost. CLINCH_* variables \
-                        change the settings, except the addresses, the folders and the cluster of the node."
+                        change the settings, except the addresses, folders, cluster and backup target of the node."
 )]
 pub(crate) struct Args {
     /// Folder for certificates and data

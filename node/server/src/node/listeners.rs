@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use clinch_gateway::{Audience, Router, Routes, Tls};
+use clinch_gateway::{OpenTo, Router, Routes, Tls};
 use clinch_seams::Tasks;
 use clinch_types::Clock;
 use socket2::{Domain, Socket, Type};
@@ -65,8 +65,8 @@ impl Listeners {
             if let Some(tls) = tls.clone() {
                 tasks.spawn_until_stop(certificates::watch(tls, clock));
             }
-            let audience = Audience::ThisMachine.unless(config.insecure);
-            let mut first = Routes::within(Arc::new(|_| None), Arc::new(starting), http.clone(), audience)
+            let open_to = OpenTo::ThisMachine.unless(config.insecure);
+            let mut first = Routes::within(Arc::new(|_| None), Arc::new(starting), http.clone(), open_to)
                 .until(routes.clone());
             if app.is_some() {
                 first = first.with_app(None);
@@ -99,7 +99,7 @@ impl Listeners {
             node.parts.memory.clone(),
             node.parts.backend.clone(),
             node.http.clone(),
-            Audience::ThisMachine.unless(node.insecure),
+            OpenTo::ThisMachine.unless(node.insecure),
         );
         if let Some(make) = self.app {
             routes = routes.with_app(Some(make(node)));

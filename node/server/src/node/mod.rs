@@ -523,7 +523,7 @@ impl Node {
             self.parts.memory.clone(),
             self.parts.backend.clone(),
             self.http.clone(),
-            clinch_gateway::Audience::Nobody.unless(self.insecure),
+            clinch_gateway::OpenTo::Nobody.unless(self.insecure),
             stop,
             tracker,
         );

@@ -12,7 +12,7 @@ use crate::limits::proxies::address_in;
 
 /// Whom a gateway serves while it has no tokens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Audience {
+pub enum OpenTo {
     /// For a router in another server, which may listen anywhere.
     Nobody,
     /// The programs and pages of this machine, and the pages of listed origins. For listeners on loopback.
@@ -21,14 +21,14 @@ pub enum Audience {
     Anybody,
 }
 
-impl Audience {
-    /// This audience, unless the setting `insecure` is on.
+impl OpenTo {
+    /// Anybody if the setting `insecure` is on, and otherwise the same.
     #[must_use]
     pub fn unless(self, insecure: bool) -> Self {
         if insecure { Self::Anybody } else { self }
     }
 
-    /// Why a request is not from this audience, with the remedy. `allowed` are the listed origins.
+    /// Why a request is refused, with the remedy. `allowed` are the listed origins.
     pub(crate) fn refusal<B>(self, request: &Request<B>, allowed: &[String]) -> Option<&'static str> {
         match self {
             Self::Anybody => None,
