@@ -216,7 +216,7 @@ async fn a_frame_on_a_slow_line_arrives_whole_however_long_it_takes() {
 /// A socket whose client has read the first frame, and does nothing more.
 async fn silent(path: &str) -> (DuplexStream, TaskTracker) {
     let (client, _served, tracker) = connection();
-    let url = format!("ws://gateway{path}");
+    let url = format!("ws://localhost{path}");
     let mut socket = opened(&url, client).await;
     if path.contains("/connect") {
         timeout(HOUR, socket.next()).await.unwrap().unwrap().unwrap();
