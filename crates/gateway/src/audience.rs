@@ -1,7 +1,8 @@
 //! How much of an actor's error its caller may read.
 //!
 //! Invariant: a publishable or scoped token gets the code of an SQL error, and its message goes to the log.
-//! Not here: internal errors, which the owner hides from all callers, and TypeScript actors, whose SQL errors are internal.
+//! Not here: internal errors, which the owner hides from all callers, and TypeScript actors, whose SQL errors are internal
+//! (for the hooks of connections, the preload sees to that).
 
 use clinch_types::{ActorError, CallError};
 use http::HeaderMap;

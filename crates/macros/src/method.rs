@@ -398,7 +398,7 @@ fn hook_name(mark: &Attribute, ident: &Ident) -> syn::Result<String> {
     ))
 }
 
-/// Refuses a function that has the name of a hook, but no mark. Without its `can_publish`, an actor would be open to all.
+/// Refuses a function that has the name of a hook, but no mark. Without its `before_connect`, an actor would be open to all.
 pub(crate) fn check_unmarked(function: &mut ImplItemFn) -> syn::Result<()> {
     let name = function.sig.ident.to_string();
     let message =

@@ -8,6 +8,10 @@ import { keyOf, reportFailure, wellFormed } from "./reports.mjs";
 
 /** Begins the message of an error for the native module. JSON follows. */
 const ERROR_PREFIX = "__RIVET_ERROR_JSON__:";
+/** What RivetKit tells a caller of an internal error. */
+const INTERNAL = "An internal error occurred";
+/** The hooks whose errors RivetKit sends whole to the client of a connection, also internal ones. */
+const CONNECTING = ["createConnState", "onBeforeConnect", "onConnect"];
 /** The most characters of one error's stack in the log, and the most errors of a chain of causes. */
 const STACK_MAX = 8192;
 const CAUSES_MAX = 16;
@@ -36,6 +40,8 @@ export function noteException(handler, { ctx, args, output }, thrown) {
     const { errors, stacks, cause } = explain(thrown.cause ?? described.message);
     if (args && !output && !described.public) logException(`action ${what}`, ctx, `has thrown: ${stacks}`);
     const isAnswer = kind === "call" && (described.public || described.group === "user");
+    // An error of the native module names tables and columns, and Drizzle's wrapper of it has the whole statement.
+    if (!isAnswer && CONNECTING.includes(what) && errors.some(hiddenCauseOf)) change({ message: INTERNAL, metadata: undefined });
     const isStop = code === "actor.aborted" || (handler.isLasting && ctx.aborted()) || handler.hasLostLastSave;
     // The node gets the message of a failed start from RivetKit, and hides it from callers if it has this code.
     if (kind === "start") {
@@ -93,15 +99,17 @@ function explain(first) {
 
 /**
  * An error of the native module, as for bad SQL or a refused commit, has its cause in a field, between the actor's id and a backtrace.
- * @param {string} text
  * @param {any} error
  */
-function withHiddenCause(text, error) {
+function hiddenCauseOf(error) {
   const hidden = error.code === "internal_error" && error.metadata?.error;
-  if (typeof hidden !== "string") return text;
+  if (typeof hidden !== "string") return undefined;
   const causes = hidden.split("\n\nStack backtrace:")[0].split("\n\nCaused by:\n").at(-1) ?? "";
-  return text.replace("An internal error occurred", () => causes.trim().replace(/\n\s*(\d+: )?/g, ": ").replace(/^0: /, ""));
+  return causes.trim().replace(/\n\s*(\d+: )?/g, ": ").replace(/^0: /, "");
 }
+
+/** @type {(text: string, error: any) => string} */
+const withHiddenCause = (text, error) => text.replace(INTERNAL, () => hiddenCauseOf(error) ?? INTERNAL);
 
 /** @type {(text: string, max: number) => string} */
 const cut = (text, max) => (text.length > max ? `${text.slice(0, max / 2)} … ${text.slice(-max / 2)}` : text);

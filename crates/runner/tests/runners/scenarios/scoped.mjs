@@ -11,7 +11,7 @@ const outcomeOf = (call) => call.then(() => "ok", (error) => `${error.group}.${e
 async function start(cluster) {
 	await cluster.up();
 	// RivetKit's test mode sets this variable.
-	await cluster.startRunner(cluster.node(1), { actors: "api", variables: { _RIVET_TEST_INSPECTOR_TOKEN: "token" } });
+	await cluster.startRunner(cluster.node(1), { actors: "scoped", variables: { _RIVET_TEST_INSPECTOR_TOKEN: "token" } });
 }
 
 const scenarios = {
@@ -122,6 +122,18 @@ const scenarios = {
 		connection.on("announced", (text) => heard.push(text));
 		assert.equal(await soon("a refusal", outcomeOf(connection.subject())), INSUFFICIENT, "a read-only connection");
 		await until("the event", async () => (await cart.announce("hello"), heard.includes("hello")));
+	},
+
+	async "an SQL error in a hook of a connection names no table"(t) {
+		const { gateway } = t.cluster;
+		const backend = await t.client(gateway);
+		const check = async (hook, fate) => {
+			const id = await backend.payroll.getOrCreate([hook, fate]).resolve();
+			const socket = await Socket.open(gateway, `/gateway/${id}/connect`, { protocols: ["rivet_encoding.json"] });
+			const { message, metadata } = JSON.parse(await socket.next()).body.val;
+			assert.equal([message, metadata], [fate === "explained" ? "not today" : "An internal error occurred", undefined], `${fate} in ${hook}`);
+		};
+		await Promise.all(["onBeforeConnect", "createConnState", "onConnect"].flatMap((hook) => ["thrown", "wrapped", "explained"].map((fate) => check(hook, fate))));
 	},
 
 	async "the inspector answers in RivetKit's test mode"({ cluster: { gateway } }) {
