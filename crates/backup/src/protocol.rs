@@ -144,7 +144,7 @@ pub struct Unpatched {
     pub next: Option<Vec<u8>>,
     /// About how many bytes it has read and written.
     pub bytes: u32,
-    /// The last entry that the owner had applied before it.
+    /// The last entry that the owner had applied before it. 0 if an actor has kept its patches.
     pub before: u64,
     /// An entry at which it is committed.
     pub after: u64,

@@ -121,7 +121,8 @@ impl Stream {
             self.began.index = 0;
             return;
         };
-        if is_first {
+        // After an actor was left out, the shard is copied again even if it stays idle.
+        if is_first || step.before == 0 {
             self.began.index = step.before;
         }
         self.patched = step.next;
@@ -205,6 +206,23 @@ mod tests {
             stream.position = Some(Position { index, digest: None });
             assert_eq!(stream.is_outdated(keep, WallMs(now)), is_outdated);
             assert!(!stream.is_outdated(None, WallMs(now)));
+        }
+    }
+
+    #[test]
+    fn a_walk_of_an_idle_shard_becomes_outdated_if_any_step_has_left_an_actor_out() {
+        for befores in [[7, 7, 7], [0, 7, 7], [7, 0, 7], [7, 7, 0]] {
+            let mut stream = Stream::new(ShardId(0), String::new(), WallMs(0));
+            for (before, next) in befores.into_iter().zip([Some(vec![1]), Some(vec![2]), None]) {
+                stream.add_unpatched(Some(Unpatched {
+                    next,
+                    bytes: 0,
+                    before,
+                    after: 7,
+                }));
+            }
+            let is_outdated = stream.is_outdated(Some(Duration::from_secs(5)), WallMs(9000));
+            assert_eq!(is_outdated, befores.contains(&0));
         }
     }
 }

@@ -40,6 +40,8 @@ pub struct Unpatched {
     pub bytes: usize,
     /// Whether it has ended at a busy actor, or at a full batch.
     pub waits: bool,
+    /// Whether it has left out a busy actor.
+    pub has_left_out: bool,
     /// A TypeScript actor with a dictionary that only the node of its runner can delete.
     pub running: Option<ActorId>,
 }
@@ -114,7 +116,7 @@ impl Unpatching<'_> {
         };
         match kind {
             _ if is_busy && may_wait => (step.next, step.waits) = (Some(key.to_vec()), true),
-            _ if is_busy => {}
+            _ if is_busy => step.has_left_out = true,
             RecordKind::Kv => self.entries(id, rest, step)?,
             RecordKind::StatePart => self.state(id)?,
             _ => {

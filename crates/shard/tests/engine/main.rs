@@ -8,6 +8,7 @@ mod collections;
 mod connections;
 mod destroying;
 mod durability;
+mod erasing;
 mod guarantees;
 mod idempotency_keys;
 mod images;

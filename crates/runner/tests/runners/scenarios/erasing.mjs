@@ -3,7 +3,7 @@ import { existsSync, readFileSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { zstdDecompressSync } from "node:zlib";
 import { spliced } from "../actors/patches.mjs";
-import { assert, unique, until } from "../lib/checks.mjs";
+import { assert, inParallel, unique, until } from "../lib/checks.mjs";
 import { WASM_VARIABLES } from "../lib/cluster.mjs";
 
 const ZSTD = Buffer.from([0x28, 0xb5, 0x2f, 0xfd]);
@@ -16,8 +16,11 @@ function contentOf(path) {
 	return Buffer.concat(parts);
 }
 
-/** The marks of the rows in some bytes. */
-const marksIn = (bytes) => [...new Set(bytes.toString("latin1").match(/<row\d{3}>/g))].sort();
+/** The marks of the rows in some bytes. The preload stores some values as hex. */
+function marksIn(bytes) {
+	const text = bytes.toString("latin1").replace(/3c726f77(3\d){3}3e/g, (hex) => Buffer.from(hex, "hex").toString());
+	return [...new Set(text.match(/<row\d{3}>/g))].sort();
+}
 
 const erases = (options) => async (t) => {
 	const [{ cluster }, key] = [t, unique()];
@@ -107,7 +110,10 @@ const noise = (bytes) => spliced("", 0, 0, bytes, bytes);
 const OTHER = "########";
 const INSERT = "INSERT INTO items VALUES (?)";
 
-/** For each place: the calls that store a mark, and those that erase it. `--erase-deleted` follows where a third entry says so. */
+const destroy = (one) => one.command("destroy", "--yes");
+const eraseDeleted = (one) => one.command("sql", "--erase-deleted");
+
+/** For each place: the steps that store a mark, and those that erase it. A step is a call, or a function of the actor's case. */
 const PLACES = {
 	"small state": (mark) => [[["state", "padding", noise(900) + mark]], [["state", "padding", noise(900) + OTHER]]],
 	"large state": (mark) => [[["state", "padding", noise(40_000)], ["state", "text", mark + noise(9000)]], [["state", "text", noise(9000)]]],
@@ -117,15 +123,63 @@ const PLACES = {
 	"large value": (mark) => [[["sql", INSERT, noise(30_000) + mark + noise(9000)]], [["sql", "UPDATE items SET value = ?", noise(30_000) + noise(9000)]]],
 	"samples of an index": (mark) => [
 		[["sql", "CREATE INDEX by_value ON items (value)"], ["sql", INSERT, mark], ["sql", "ANALYZE"]],
-		[["sql", "DELETE FROM items"]],
-		true,
+		[["sql", "DELETE FROM items"], eraseDeleted],
 	],
 	"full-text index": (mark) => [
 		[["sql", `CREATE VIRTUAL TABLE words USING fts5(text, tokenize = "ascii tokenchars '<>'")`], ["sql", "INSERT INTO words VALUES (?)", mark]],
-		[["sql", "DELETE FROM words"]],
-		true,
+		[["sql", "DELETE FROM words"], eraseDeleted],
 	],
+	"message of a queue": (mark) => [[["push", mark]], [["take"]]],
+	schedule: (mark) => [[["plan", 3_600_000, "state", "text", mark]], [["cancel"]]],
+	"recurring schedule": (mark) => [[["repeat", mark]], [["repeat", ""]]],
+	"failed work": (mark) => [[["plan", 0, "fail", mark], (one) => one.untilFailed()], [(one) => one.dropFailed()]],
+	"large failed work": (mark) => [[["plan", 0, "fail", mark + noise(40_000)], (one) => one.untilFailed()], [(one) => one.dropFailed()]],
+	connection: (mark) => [[(one) => one.connect(mark)], [(one) => one.disconnect()]],
+	"history of a workflow": (mark) => [[["push", mark], (one) => until("the step", () => one.call("isDone"))], [destroy], "journey"],
 };
+
+/** One actor, with a mark in one place. */
+class Case {
+	constructor(cluster, client, place, number) {
+		Object.assign(this, { cluster, client, key: unique(), mark: `<row${number}>`, sleeps: number % 2 === 1 });
+		[this.stores, this.erases, this.type = "holder"] = PLACES[place](this.mark);
+		this.name = `${place} of ${this.sleeps ? "a sleeping" : "a running"} actor`;
+	}
+
+	call(...action) {
+		return this.cluster.gateway.call(this.type, this.key, ...action);
+	}
+
+	command(name, ...options) {
+		return this.cluster.command("actors", name, this.type, this.key, ...options);
+	}
+
+	async take(steps) {
+		for (const step of steps) await (Array.isArray(step) ? this.call(...step) : step(this));
+	}
+
+	untilFailed() {
+		return until("the failed work", async () => (await this.cluster.command("sends", "ls", "--from", this.type, this.key, "--json")).includes('"failed"'));
+	}
+
+	dropFailed() {
+		return this.cluster.command("sends", "drop", "--from", this.type, this.key);
+	}
+
+	connect(mark) {
+		this.connection = this.client[this.type].getOrCreate([this.key], { params: mark }).connect();
+		return this.connection.state("text", "connected");
+	}
+
+	async disconnect() {
+		await this.connection.dispose();
+		await until("the end of the connection", async () => (await this.call("connections")) === 0);
+	}
+
+	read() {
+		return until("the actor", () => this.call("read"));
+	}
+}
 
 /** The marks in the files of a backup. Automatic ones come and go. */
 function marksOf(target) {
@@ -142,40 +196,36 @@ function marksOf(target) {
 }
 
 async function leavesAllBackups(t) {
-	const [{ cluster }, prefix] = [t, unique()];
+	const { cluster } = t;
 	await cluster.untilRunners(0);
 	const runner = await t.runner(1, { actors: "erasing" });
-	const call = (key, ...action) => cluster.gateway.call("holder", key, ...action);
-	const cases = Object.values(PLACES).flatMap((place, at) =>
-		[false, true].map((sleeps) => {
-			const number = 500 + 2 * at + Number(sleeps);
-			const [stores, erases, needsCommand] = place(`<row${number}>`);
-			return { key: prefix + number, mark: `<row${number}>`, stores, erases, needsCommand, sleeps };
-		}),
-	);
-	const own = (marks) => marks.filter((mark) => mark >= "<row500>");
+	const client = await t.client(cluster.gateway);
+	const cases = Object.keys(PLACES).flatMap((place, at) => [0, 1].map((odd) => new Case(cluster, client, place, 500 + 2 * at + odd)));
+	const each = (work) => inParallel(cases, 8, work);
 	const [automatic, full, alive] = [join(cluster.dir, unique()), join(cluster.dir, unique()), "<row599>"];
-	await call(prefix, "state", "text", alive);
-	for (const { key, stores } of cases) for (const action of stores) await call(key, ...action);
+	/** The cases whose marks are among these. The mark that stays shows that the search works. */
+	const found = (marks) => (marks.includes(alive) ? cases.filter(({ mark }) => marks.includes(mark)).map(({ name }) => name) : ["no data"]);
+	const untilAutomatic = (names) => until("the automatic backups", () => (assert.equal(found(marksOf(automatic)), names), true));
+	await cluster.gateway.call("holder", unique(), "state", "text", alive);
+	await each((one) => one.take(one.stores));
 	await cluster.command("set", "backup", automatic, "--every", "1s", "--keep", "2s");
 	t.defer(() => cluster.command("set", "backup", "--off"));
-	await until("all marks in the automatic backups", () => own(marksOf(automatic)).length === cases.length + 1);
+	await untilAutomatic(cases.map(({ name }) => name));
 
-	const expected = [];
-	for (const { key, erases, needsCommand, sleeps } of cases) {
-		for (const action of erases) await call(key, ...action);
-		if (needsCommand) await cluster.command("actors", "sql", "holder", key, "--erase-deleted");
-		expected.push(await until("the actor", () => call(key, "read")));
-		if (sleeps) await call(key, "sleep");
-	}
+	await each(async (one) => {
+		await one.take(one.erases);
+		if (one.erases.includes(destroy)) return;
+		one.expected = await one.read();
+		if (one.sleeps) await one.call("sleep");
+	});
 	await cluster.command("backup", "--to", full, "--full");
 	await cluster.command("namespaces", "export", "default", "--to", `${full}.image`);
-	console.log(own(marksOf(full)).join(), "|", own(marksIn(contentOf(`${full}.image`))).join());
-	// in the automatic backups", () => own(marksOf(automatic)).join() === alive);
+	assert.equal([found(marksOf(full)), found(marksIn(contentOf(`${full}.image`)))], [[], []]);
+	await untilAutomatic([]);
 
 	await runner.process.end("SIGKILL");
 	await t.runner(1, { actors: "erasing" });
-	for (const [at, { key }] of cases.entries()) assert.equal(await until("the actor", () => call(key, "read")), expected[at]);
+	await each(async (one) => one.expected && assert.equal(await one.read(), one.expected));
 }
 
 const scenarios = {

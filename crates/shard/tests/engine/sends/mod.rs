@@ -266,7 +266,11 @@ async fn pass(seconds: u64) {
 }
 
 /// All pages of the sends with a status.
-async fn sends(engine: &Engine, status: SendStatus, change: Option<SendsChange>) -> Vec<UndeliveredSend> {
+pub(crate) async fn sends(
+    engine: &Engine,
+    status: SendStatus,
+    change: Option<SendsChange>,
+) -> Vec<UndeliveredSend> {
     let (mut query, mut all) = (
         SendsQuery {
             status: Some(status),

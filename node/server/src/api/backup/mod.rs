@@ -220,8 +220,11 @@ async fn unpatch(
             Some(actor) => Box::pin(node.runners.delete_dictionary(actor, READ_MAX)).await,
             None => true,
         };
-        if is_done || began.elapsed() >= DICTIONARY_WAIT {
+        if is_done {
             return Ok(Some(step));
+        }
+        if began.elapsed() >= DICTIONARY_WAIT {
+            return Ok(Some(Unpatched { before: 0, ..step }));
         }
         tokio::time::sleep(DICTIONARY_WAIT / 10).await;
     }

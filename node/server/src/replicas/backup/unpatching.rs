@@ -44,7 +44,7 @@ pub(super) async fn step(
             let unpatched = Unpatched {
                 bytes: step.bytes as u32,
                 next: step.next,
-                before,
+                before: if step.has_left_out { 0 } else { before },
                 after: applied(),
             };
             return Ok((unpatched, running));
