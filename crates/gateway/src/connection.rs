@@ -45,7 +45,7 @@ use crate::socket::wakes::{Source, Wakes};
 use crate::state::ConnectionContext;
 
 /// How long an HTTP/1 connection stays open when the gateway stops, with `connection: close` in every response. Without
-/// this time a client could send its next request while the connection is closed, and would not know whether the
+/// this time a client could send a request while the connection is closed, and would not know whether the
 /// request was executed.
 const LINGER: Duration = Duration::from_millis(500);
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -186,8 +186,7 @@ impl Connection {
             ended = connection.as_mut() => return log_end(ended),
         }
         shared.is_stopping.store(true, Ordering::Relaxed);
-        if shared.has_requests.load(Ordering::Relaxed)
-            && !shared.is_h2.load(Ordering::Relaxed)
+        if !shared.is_h2.load(Ordering::Relaxed)
             && let Ok(ended) = tokio::time::timeout(LINGER, connection.as_mut()).await
         {
             return log_end(ended);

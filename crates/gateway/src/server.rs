@@ -169,7 +169,7 @@ impl Server {
         loop {
             let accepted = tokio::select! {
                 biased;
-                () = self.stop.cancelled() => return,
+                () = self.stop.cancelled() => return self.close(listener),
                 _ = looks.tick() => {
                     self.shed(SHED.1);
                     continue;
@@ -188,6 +188,24 @@ impl Server {
                         () = tokio::time::sleep(ACCEPT_PAUSE) => {}
                     }
                 }
+            }
+        }
+    }
+
+    /// Serves the connections that wait at a listener, and closes it. The system would reset them, perhaps with a request on its way.
+    fn close(&self, listener: TcpListener) {
+        let Ok(listener) = listener.into_std() else {
+            return;
+        };
+        let waiting =
+            Vec::from_iter(std::iter::from_fn(|| listener.accept().ok()).take(self.config.max_connections));
+        drop(listener);
+        for (stream, from) in waiting {
+            if let Ok(stream) = stream
+                .set_nonblocking(true)
+                .and_then(|()| TcpStream::from_std(stream))
+            {
+                self.admit(stream, from.ip());
             }
         }
     }

@@ -328,6 +328,18 @@ async fn a_stop_lets_requests_in_flight_end_and_takes_no_new_connection() {
 }
 
 #[tokio::test]
+async fn a_stop_answers_the_first_request_of_a_connection_that_it_has_not_accepted_yet() {
+    let server = Server::start().await;
+    // This thread also runs the gateway, so the connection waits at the listener.
+    let mut early = std::net::TcpStream::connect(server.address).unwrap();
+    std::io::Write::write_all(&mut early, &request("GET /health", &[], b"")).unwrap();
+    server.stopped().await;
+    let mut answer = String::new();
+    std::io::Read::read_to_string(&mut early, &mut answer).unwrap();
+    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+}
+
+#[tokio::test]
 async fn a_stop_tells_requests_that_do_not_end_that_they_were_perhaps_done() {
     let config = GatewayConfig {
         drain_timeout_ms: 200,
