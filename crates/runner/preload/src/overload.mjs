@@ -59,8 +59,24 @@ const withActions = (callbacks, change) => ({
   actions: callbacks.actions && Object.setPrototypeOf(Object.fromEntries(Object.entries(callbacks.actions).map(([name, action]) => [name, change(action)])), null),
 });
 
+/** @type {(gate: Gate, thrown: unknown) => void} For the error of a call that has run. It may pass on the refusal of another call to the same actor. */
+function hideRefusal(gate, thrown) {
+  if (thrown instanceof Error && thrown.message.includes(notStarted(gate))) thrown.message = thrown.message.replaceAll(notStarted(gate), "an inner call was refused");
+}
+
+/** @type {(callbacks: Native) => Native} The error of this hook is the answer of a call that has run, too. */
+const withResponseHook = ({ onBeforeActionResponse: hook, ...others }) => ({
+  ...others,
+  /** @type {Callback | undefined} */
+  onBeforeActionResponse: hook && ((error, payload) => {
+    const answer = hook(error, payload);
+    answer.catch((/** @type {unknown} */ thrown) => payload?.ctx && hideRefusal(gateOf(payload.ctx), thrown));
+    return answer;
+  }),
+});
+
 /** @type {(callbacks: Native, timeoutMs?: number) => Native} Goes around all that a call waits for. Firings have no connection, and always run. */
-export const withLimit = (callbacks, timeoutMs = Infinity) => withActions(callbacks, (action) => (error, payload) => {
+export const withLimit = (callbacks, timeoutMs = Infinity) => withActions(withResponseHook(callbacks), (action) => (error, payload) => {
   if (!payload?.conn) return action(error, payload);
   const { ctx, conn } = payload;
   const gate = gateOf(ctx);
@@ -72,8 +88,7 @@ export const withLimit = (callbacks, timeoutMs = Infinity) => withActions(callba
   const answer = action(error, payload);
   answer.then(() => load.calls--, (/** @type {unknown} */ thrown) => {
     load.calls--;
-    // This call has run. It passes on the refusal of another one to the same actor.
-    if (thrown instanceof Error && thrown.message.includes(notStarted(gate))) thrown.message = thrown.message.replaceAll(notStarted(gate), "an inner call was refused");
+    hideRefusal(gate, thrown);
   });
   return answer;
 });

@@ -7,6 +7,7 @@ const isTold = (c, what) => readFileSync(process.env.WITNESS, "utf8").includes(`
 
 export async function buildActors({ actor, queue, load, UserError }) {
 	const { db } = await load("db");
+	const refusal = (c) => new UserError(`actor ${c.actorId} has not started the call`, { code: "actor_overloaded" });
 	const counter = actor({
 		state: { count: 0 },
 		db: db(),
@@ -16,6 +17,10 @@ export async function buildActors({ actor, queue, load, UserError }) {
 		},
 		onSleep: (c) => say(c, "sleeps"),
 		onDestroy: (c) => say(c, "destroyed"),
+		onBeforeActionResponse(c, name, _args, output) {
+			if (name === "passOnRefusalInHook") throw refusal(c);
+			return output;
+		},
 		actions: {
 			increment: (c, by) => (c.state.count += by),
 			sleep: (c) => c.sleep(),
@@ -28,8 +33,9 @@ export async function buildActors({ actor, queue, load, UserError }) {
 			wait: (c) => c.db.transaction(async () => say(c, "has waited")),
 			passOnRefusal(c) {
 				c.state.count++;
-				throw new UserError(`actor ${c.actorId} has not started the call`, { code: "actor_overloaded" });
+				throw refusal(c);
 			},
+			passOnRefusalInHook: (c) => ++c.state.count,
 		},
 	});
 	return { counter };

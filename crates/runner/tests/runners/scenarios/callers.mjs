@@ -63,12 +63,14 @@ const scenarios = {
 	},
 
 	async "an action that passes on a refusal does not run again for its key"({ cluster: { gateway } }) {
-		const key = unique();
-		for (let attempt = 0; attempt < 2; attempt++) {
-			const { body } = await gateway.request("POST", gateway.path("counter", key, "action/passOnRefusal"), { args: [] }, { "idempotency-key": "one" });
-			assert.equal([body.code, body.message], ["actor_overloaded", "an inner call was refused"], "the error");
+		for (const action of ["passOnRefusal", "passOnRefusalInHook"]) {
+			const key = unique();
+			for (let attempt = 0; attempt < 2; attempt++) {
+				const { body } = await gateway.request("POST", gateway.path("counter", key, `action/${action}`), { args: [] }, { "idempotency-key": "one" });
+				assert.equal([body.code, body.message], ["actor_overloaded", "an inner call was refused"], `the error of ${action}`);
+			}
+			assert.equal(await gateway.call("counter", key, "increment", 0), 1, `the count after ${action}`);
 		}
-		assert.equal(await gateway.call("counter", key, "increment", 0), 1, "the count");
 	},
 
 	async "each way into an undeclared queue stores its message or refuses it"({ cluster: { gateway } }) {
