@@ -167,14 +167,14 @@ impl CallRequest {
         if let CallOp::Action { name, args } = &self.op {
             crate::call::check_action(name, args)?;
         }
+        let params_max = match self.op {
+            CallOp::Connect { .. } => limits::STORED_PARAMS_MAX,
+            _ => limits::PARAMS_MAX,
+        };
         if let Some(len) = self.params.as_ref().map(Vec::len)
-            && len > limits::PARAMS_MAX
+            && len > params_max
         {
-            return Err(ActorError::too_long(
-                "connection parameters",
-                len,
-                limits::PARAMS_MAX,
-            ));
+            return Err(ActorError::too_long("connection parameters", len, params_max));
         }
         if let Some(client) = &self.client {
             client.check()?;

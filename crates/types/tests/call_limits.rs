@@ -26,6 +26,17 @@ fn text(len: usize) -> String {
     "x".repeat(len)
 }
 
+fn connect_with(params: usize) -> CallRequest {
+    CallRequest {
+        params: Some(vec![0; params]),
+        ..call(CallOp::Connect {
+            conn: ConnId(1),
+            kind: ConnKind::Raw,
+            path: String::new(),
+        })
+    }
+}
+
 fn http(method: usize, uri: usize, body: usize) -> CallRequest {
     call(CallOp::Http(Box::new(HttpRequest {
         method: text(method),
@@ -48,7 +59,7 @@ type Case = (&'static str, usize, &'static str, fn(usize) -> CallRequest);
 #[test]
 #[expect(clippy::too_many_lines, reason = "one table, a limit each")]
 fn every_limit_of_a_call_is_checked_at_its_edge_and_named() {
-    let cases: [Case; 19] = [
+    let cases: [Case; 20] = [
         ("namespace", limits::NAMESPACE_MAX, "actor.invalid_request", |n| {
             CallRequest {
                 target: target(&text(n), "counter"),
@@ -97,6 +108,12 @@ fn every_limit_of_a_call_is_checked_at_its_edge_and_named() {
                 ..call(CallOp::Resolve)
             }
         }),
+        (
+            "stored parameters",
+            limits::STORED_PARAMS_MAX,
+            "actor.invalid_request",
+            connect_with,
+        ),
         ("headers", limits::HEADERS_MAX, "actor.invalid_request", |n| {
             CallRequest {
                 client: Some(Box::new(ClientContext {

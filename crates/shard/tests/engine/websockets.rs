@@ -289,13 +289,13 @@ async fn subscriptions_and_parameters_are_bounded_and_the_error_names_both_numbe
     );
     let long = "x".repeat(limits::EVENT_NAME_MAX + 1);
     assert_eq!(refusal(amy.subscribe(&long).await), "actor.invalid_request");
-    let user = "x".repeat(limits::PARAMS_MAX);
+    let user = "x".repeat(limits::STORED_PARAMS_MAX);
     let error = Socket::open(&engine, &room, &user)
         .await
         .err()
         .expect("a refusal");
     assert!(
-        error.message().contains(&limits::PARAMS_MAX.to_string()),
+        error.message().contains(&limits::STORED_PARAMS_MAX.to_string()),
         "{error}"
     );
 }
