@@ -234,7 +234,8 @@ impl RawHandle {
         Ok(self.call::<()>(Ok(CallOp::Create)).perform().await?.meta.actor)
     }
 
-    /// Destroys the actor permanently. A TypeScript actor refuses that: call an action that uses `c.destroy()`.
+    /// Destroys the actor permanently. A TypeScript actor refuses that: call an action that uses `c.destroy()`. Only a paused one
+    /// is destroyed, without its `onDestroy`.
     ///
     /// # Errors
     /// Any error of a call.
