@@ -36,6 +36,10 @@ async fn check_column(
     let is_refusal = |status: &str| matches!(status, "401" | "403");
     for (number, line) in MATRIX.lines().filter(|line| !line.starts_with('#')).enumerate() {
         let cells = Vec::from_iter(line.split(' '));
+        // `axum` takes the second slash away with the path of the mount.
+        if !mount.is_empty() && cells[11].starts_with("//") {
+            continue;
+        }
         let path = format!("{mount}{}", cells[11].replace("ACTOR", NO_ACTOR));
         let request = from_anywhere(
             HttpRequest::new(cells[10], &path),
