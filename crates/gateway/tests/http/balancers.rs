@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_gateway::{GatewayConfig, Router, Routes, serve_one};
+use clinch_gateway::{GatewayConfig, OpenTo, Router, Routes, serve_one};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::SetOnce;
 
@@ -76,7 +76,7 @@ async fn the_client_that_a_trusted_proxy_names_counts_for_the_limits() {
         ..GatewayConfig::default()
     };
     let many = |number| format!("192.0.2.{number}");
-    let direct = Server::with(Memory::guarded(), config.clone()).await;
+    let direct = Server::serving(OpenTo::Anybody, Memory::default(), config.clone()).await;
     assert!(
         !all_pass(&direct, "/metadata", many).await,
         "anyone may write the header"
