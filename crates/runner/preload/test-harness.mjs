@@ -36,7 +36,9 @@ const require = createRequire(path.resolve(RIVETKIT, "index.js"));
 export const client = require("rivetkit/client").createClient({ endpoint: `http://127.0.0.1:${PORT}` });
 export const relay = new Relay(require("ws"), PORT).setMaxListeners(0);
 export const folder = fs.mkdtempSync(path.join(os.tmpdir(), "clinch-preload-"));
-export const PRELOAD = importOption(fs.readFileSync(new URL("durable.mjs", import.meta.url)));
+// A copy, so that a test can load the original beside it.
+fs.copyFileSync(new URL("durable.mjs", import.meta.url), path.join(folder, "durable.mjs"));
+export const PRELOAD = `--import=${path.join(folder, "durable.mjs")}`;
 
 // ---- Processes ----
 
