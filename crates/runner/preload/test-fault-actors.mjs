@@ -36,7 +36,7 @@ const room = (options) => actor({
 });
 
 const count = "UPDATE guests SET n = n + 1";
-/** How the `onConnect` of a lobby counts a guest. */
+/** How the `onConnect` of a reception counts a guest. */
 const entries = {
   state: (c) => c.state.guests++,
   sql: (c) => c.db.execute(count),
@@ -45,7 +45,7 @@ const entries = {
 };
 
 export const faultActors = {
-  lobby: actor({
+  reception: actor({
     state: { guests: 0, left: 0 },
     db: db({ onMigrate: (sql) => sql.execute("CREATE TABLE IF NOT EXISTS guests AS SELECT 0 AS n") }),
     options: { onConnectTimeout: 600_000 },

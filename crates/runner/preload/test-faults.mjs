@@ -125,13 +125,13 @@ export const faultKills = {
     return async () => assert.deepEqual(await handle.read(), { online: 0, left: "a's b's c's d's" });
   },
   async "onDisconnect runs for an HTTP call whose onConnect has not ended"(key) {
-    const lobbies = await Promise.all(["state", "sql", "transaction", "begin"].map(async (entry) => {
-      const { handle, id } = await open("lobby", `${key}-${entry}`);
+    const receptions = await Promise.all(["state", "sql", "transaction", "begin"].map(async (entry) => {
+      const { handle, id } = await open("reception", `${key}-${entry}`);
       const headers = { "x-rivet-conn-params": JSON.stringify({ entry }) };
       fetch(`http://127.0.0.1:${PORT}/gateway/${id}/action/read`, { method: "POST", headers, body: '{"args":[]}' }).catch(ignore);
       return reaches("hang", `${key}-${entry}`).then(() => ({ handle }));
     }));
-    return () => Promise.all(lobbies.map(async ({ handle }) => assert.deepEqual(await handle.read(), { entered: 1, left: 1 })));
+    return () => Promise.all(receptions.map(async ({ handle }) => assert.deepEqual(await handle.read(), { entered: 1, left: 1 })));
   },
   async "onDisconnect runs once for a socket that may hibernate"(key) {
     const { handle, sockets } = await openRoom("hibernatingRoom", key, ["a"]);
