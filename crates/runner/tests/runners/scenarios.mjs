@@ -93,7 +93,7 @@ class Scenario {
 	}
 }
 
-/** These run only with --all or --filter: most scenarios of other versions and runtimes than RivetKit 3.0.0 on Node.js. */
+/** These run only with --all or --filter: most scenarios of other versions and runtimes than RivetKit 3.0.0 on Node.js, and some slow ones. */
 const SOAK = [
 	/^import-2/,
 	/^as-on-rivet-2\S* › (?!each key)/,
@@ -101,7 +101,9 @@ const SOAK = [
 	/^old-serverless/,
 	/^guides › the (quick start|README|types|Worker)/,
 	/^(moves|find|inspect|trouble|upgrades) › .*(of|of RivetKit|on|plain) 2\.\d/,
-	/^upgrades › they go from/,
+	/^upgrades › (they go from|state, schedule)/,
+	/^erasing › by the SQLite of the node/,
+	/^parts › schedules that become due during saves/,
 	/^(engine|worker) › .*(kill|split|endless)/,
 ];
 const isLeftOut = (name) => !opt.all && !opt.filter && SOAK.some((pattern) => pattern.test(name));

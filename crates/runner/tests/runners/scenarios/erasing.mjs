@@ -206,7 +206,8 @@ async function leavesAllBackups(t) {
 	/** The cases whose marks are among these. The mark that stays shows that the search works. */
 	const found = (marks) => (marks.includes(alive) ? cases.filter(({ mark }) => marks.includes(mark)).map(({ name }) => name) : ["no data"]);
 	const untilAutomatic = (names) => until("the automatic backups", () => (assert.equal(found(marksOf(automatic)), names), true));
-	await cluster.gateway.call("holder", unique(), "state", "text", alive);
+	const keeper = unique();
+	await cluster.gateway.call("holder", keeper, "state", "text", alive);
 	await each((one) => one.take(one.stores));
 	await cluster.command("set", "backup", automatic, "--every", "1s", "--keep", "2s");
 	t.defer(() => cluster.command("set", "backup", "--off"));
@@ -226,6 +227,8 @@ async function leavesAllBackups(t) {
 	await runner.process.end("SIGKILL");
 	await t.runner(1, { actors: "erasing" });
 	await each(async (one) => one.expected && assert.equal(await one.read(), one.expected));
+	// Other scenarios search the backups of this cluster, too.
+	await cluster.command("actors", "destroy", "holder", keeper, "--yes");
 }
 
 const scenarios = {
