@@ -29,7 +29,8 @@ export class Relay extends EventEmitter {
     this.WebSocket = WebSocket;
     this.gatewayPort = gatewayPort;
     this.sockets = new WebSocket.Server({ noServer: true });
-    this.server = http.createServer((request, response) => this.#passRequest(request, response));
+    // A busy runner would send a request on a connection that has just been closed as idle.
+    this.server = http.createServer({ keepAliveTimeout: 600_000 }, (request, response) => this.#passRequest(request, response));
     this.server.on("upgrade", (request, socket, head) => {
       socket.on("error", () => {});
       if (request.url?.startsWith("/envoys/")) this.#passRunner(request, socket, head);
