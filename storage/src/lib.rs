@@ -49,7 +49,7 @@ pub use layout::{RegionsMark, can_be_downgraded};
 pub use log::GroupLog;
 #[cfg(any(test, feature = "test-util"))]
 pub use machine::MemoryGroup;
-pub use machine::{Backlog, GroupMachine, GroupReader, GroupSnapshotBuilder, GroupStats, Walk};
+pub use machine::{Backlog, GroupMachine, GroupReader, GroupSnapshotBuilder, GroupStats, Moment, Walk};
 pub use node_meta::noted;
 pub use options::{Driver, StorageOptions};
 pub use place::FileIdentity;

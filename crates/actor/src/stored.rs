@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ciborium::Value;
+use clinch_types::WallMs;
 use clinch_types::find::Run;
 
 use crate::{Error, KvEntry};
@@ -33,8 +34,41 @@ pub trait StoredKv: Send + Sync {
     fn goes_on(&self) -> bool;
 }
 
+/// Reads the page with a number, counted from 1.
+pub type ReadPage = Box<dyn Fn(u32) -> Result<Vec<u8>, Error> + Send + Sync>;
+
+/// The committed SQL database of one actor.
+pub struct StoredPages {
+    /// The number of pages.
+    pub count: u32,
+    /// Reads one.
+    pub page: ReadPage,
+}
+
+/// What the SQL of a search gets from its node.
+pub struct Surroundings {
+    /// The present time.
+    pub now: WallMs,
+    /// Random bits.
+    pub random: Box<dyn Fn() -> u128 + Send + Sync>,
+    /// Whether time is left for this actor.
+    pub goes_on: Box<dyn Fn() -> bool + Send + Sync>,
+}
+
+/// The result of the SQL of a search in one database.
+#[derive(Debug, Default)]
+pub struct Selected {
+    /// The names of the columns, all different. Empty without rows.
+    pub columns: Vec<String>,
+    /// The values of each row.
+    pub rows: Vec<Vec<Value>>,
+}
+
 /// Reads something of a hosted actor from the state and the entries of its storage actor.
 pub type ReadHosted<T> = fn(&[u8], Arc<dyn StoredKv>) -> Result<Option<T>, Error>;
+
+/// As [`ReadHosted`], for the database. An actor without one has no pages.
+pub type ReadPages = fn(&[u8], Arc<dyn StoredKv>) -> Result<StoredPages, Error>;
 
 /// The readers of hosted actors. A node has them among the data of its registry.
 pub struct HostedReader {
@@ -42,6 +76,8 @@ pub struct HostedReader {
     pub state: ReadHosted<(Vec<u8>, bool)>,
     /// The run of the workflow.
     pub run: ReadHosted<Run>,
+    /// The database.
+    pub pages: ReadPages,
 }
 
 /// The KV entries of one actor between two of its turns. All methods fail when the store does.

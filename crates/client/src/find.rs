@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::{Cluster, FindCursor};
+use crate::{Cluster, FindCursor, find_sql};
 
 /// A search through the committed states of one type, from [`Cluster::find`]. It wakes no actor, and is no snapshot.
 ///
@@ -92,6 +92,20 @@ impl Find {
     /// Also returns the values at these paths, for [`FoundActor::field`]. `.` is the whole state.
     pub fn fields(mut self, paths: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.query.fields.extend(paths.into_iter().map(Into::into));
+        self
+    }
+
+    /// Only actors in whose database this `SELECT` has rows, for [`FoundActor::rows`]. `args` is a tuple for its `?`, or `()`.
+    ///
+    /// An actor that lacks a table or a column of the statement cannot be read.
+    pub fn sql(mut self, sql: impl Into<String>, args: impl Serialize) -> Self {
+        self.query.sql = Some(sql.into());
+        match find_sql::arguments(&args) {
+            Ok(args) => self.query.args = args,
+            Err(why) => {
+                self.mistake.get_or_insert(invalid(format!("the SQL {why}")));
+            }
+        }
         self
     }
 
@@ -189,6 +203,8 @@ pub struct FoundActor {
     pub key: Key,
     fields: BTreeMap<String, Value>,
     too_large: Vec<String>,
+    columns: Vec<String>,
+    rows: Vec<Value>,
 }
 
 impl FoundActor {
@@ -199,7 +215,19 @@ impl FoundActor {
             key: Key::parse(&found.key)?,
             fields: found.fields,
             too_large: found.too_large,
+            columns: found.columns,
+            rows: found.rows,
         })
+    }
+
+    /// The rows of [`Find::sql`]. Each is read as a struct by the names of its columns, as a tuple, or as its only value.
+    ///
+    /// # Errors
+    /// `sql.invalid_row` when one is not a `T`.
+    pub fn rows<T: DeserializeOwned>(&self) -> Result<Vec<T>, Error> {
+        let rows = self.rows.iter().map(|row| find_sql::row(&self.columns, row));
+        rows.collect::<Result<_, String>>()
+            .map_err(|why| Error::new("sql", "invalid_row", format!("in actor {}, {why}", self.id)))
     }
 
     /// The value at one of the paths of [`Find::fields`], read from its JSON. Use an `Option` if a state may lack it.

@@ -7,6 +7,7 @@ mod client;
 mod exchange;
 mod feed_frame;
 mod find;
+mod find_sql;
 mod http;
 mod metric_names;
 mod recent;

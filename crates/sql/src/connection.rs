@@ -14,7 +14,7 @@ use rusqlite::{Batch, Statement};
 use crate::file::File;
 use crate::foreign_keys::{self, ForeignKeys};
 use crate::versions::prepare_one;
-use crate::{Access, Changes, EachRow, Error, Outside, PAGE, Ran, rules, statement, values, vfs};
+use crate::{Access, Changes, EachRow, Error, Outside, PAGE, Ran, rules, searches, statement, values, vfs};
 
 /// Changed pages that a transaction keeps in memory. With few, a large one would write the same pages to its file again and again.
 const CHANGED_PAGES: usize = 2000;
@@ -25,6 +25,7 @@ pub struct Connection {
     file: Arc<Mutex<File>>,
     is_trusted: Arc<AtomicBool>,
     keys: ForeignKeys,
+    has_read_time: bool,
     failure: Option<Error>,
 }
 
@@ -64,6 +65,7 @@ impl Connection {
             file,
             is_trusted: Arc::default(),
             keys: ForeignKeys::default(),
+            has_read_time: false,
             failure: None,
         };
         rules::impose(
@@ -162,6 +164,19 @@ impl Connection {
         self.sqlite.last_insert_rowid()
     }
 
+    /// Limits the functions that SQLite cannot interrupt, for a thread that tenants share.
+    ///
+    /// # Errors
+    /// When SQLite has no memory.
+    pub fn limit_searches(&self) -> Result<(), Error> {
+        Ok(searches::limit(&self.sqlite)?)
+    }
+
+    /// Whether a statement has used the present time.
+    pub fn has_read_time(&self) -> bool {
+        self.has_read_time
+    }
+
     pub(crate) fn turn_on_foreign_keys(&self) -> Result<(), Error> {
         self.keys.turn_on(&self.sqlite)
     }
@@ -196,6 +211,7 @@ impl Connection {
         self.failure.clone().map_or(Ok(()), Err)?;
         let now_ms = self.file.lock().access()?.now_ms;
         let (result, failure) = vfs::at_time(now_ms, || calls(self));
+        self.has_read_time |= vfs::has_read_time();
         self.failure = failure.or(matches!(result, Err(Error::Stopped)).then_some(Error::Stopped));
         self.failure.clone().map_or(result, Err)
     }

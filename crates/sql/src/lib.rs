@@ -15,6 +15,7 @@ mod memory;
 mod migrations;
 mod rules;
 mod scratch;
+mod searches;
 mod session;
 mod statement;
 mod values;

@@ -22,6 +22,8 @@ thread_local! {
     /// The database of the connection that this thread opens.
     static OPENING: Cell<Option<Arc<Mutex<File>>>> = const { Cell::new(None) };
     static NOW_MS: Cell<u64> = const { Cell::new(0) };
+    /// Whether SQLite has asked for that time.
+    static HAS_READ_TIME: Cell<bool> = const { Cell::new(false) };
     /// SQLite passes on only a number, so the first reason waits here.
     static FAILURE: RefCell<Option<Error>> = const { RefCell::new(None) };
 }
@@ -41,8 +43,14 @@ pub(crate) fn connect(file: Arc<Mutex<File>>) -> rusqlite::Result<rusqlite::Conn
 /// Runs calls of SQLite at this time. Also returns the first failure of a file meanwhile.
 pub(crate) fn at_time<T>(now_ms: u64, calls: impl FnOnce() -> T) -> (T, Option<Error>) {
     NOW_MS.set(now_ms);
+    HAS_READ_TIME.set(false);
     FAILURE.set(None);
     (memory::limited(calls), FAILURE.take())
+}
+
+/// Whether the last calls of [`at_time`] on this thread have read the time.
+pub(crate) fn has_read_time() -> bool {
+    HAS_READ_TIME.get()
 }
 
 /// Makes `last_insert_rowid()` what it is in a new connection.
@@ -285,6 +293,7 @@ extern "C" fn sleep(_: *mut ffi::sqlite3_vfs, microseconds: c_int) -> c_int {
 }
 
 unsafe extern "C" fn current_time(_: *mut ffi::sqlite3_vfs, out: *mut i64) -> c_int {
+    HAS_READ_TIME.set(true);
     // SAFETY: `out` is writable.
     unsafe { out.write(UNIX_EPOCH_MS.saturating_add_unsigned(NOW_MS.get())) };
     ffi::SQLITE_OK

@@ -18,6 +18,7 @@ use super::applied::Applied;
 use super::cold::Reads;
 use super::generation::Held;
 use super::keys::{self, PREFIX};
+use super::moment::Watch;
 use super::overlay::Overlay;
 use super::waiting::Waiting;
 use crate::digest::GroupDigest;
@@ -53,6 +54,8 @@ pub(crate) struct State {
     pub(crate) sending: BTreeMap<u64, u32>,
     /// The positions from which copies in other regions have lately read the log, each with the time until which it is kept.
     pub(crate) copying: VecDeque<(u64, Instant)>,
+    /// Those of the open [moments](super::Moment).
+    pub(crate) watches: Vec<Arc<Watch>>,
     /// How often the whole state was replaced or deleted.
     pub(crate) replaced: u64,
     /// Bytes of the entries applied since the start of the node.
@@ -84,6 +87,9 @@ pub(crate) struct Cell {
     pub(crate) idle: Notify,
     /// Held by the machine of the group's Raft instance. Says whether there has been one in this process.
     pub(crate) instance: Arc<tokio::sync::Mutex<bool>>,
+    /// See [`super::MemoryGroup::before_get`].
+    #[cfg(any(test, feature = "test-util"))]
+    pub(crate) before_get: parking_lot::Mutex<Option<super::memory::Hook>>,
 }
 
 impl fmt::Debug for Cell {
@@ -109,6 +115,7 @@ impl Cell {
             phase: if lost { Phase::Lost } else { Phase::Idle },
             sending: BTreeMap::new(),
             copying: VecDeque::new(),
+            watches: Vec::new(),
             replaced: 0,
             written: 0,
             checkpoints: 0,
@@ -125,6 +132,8 @@ impl Cell {
             state: RwLock::new(state),
             idle: Notify::new(),
             instance: Arc::default(),
+            #[cfg(any(test, feature = "test-util"))]
+            before_get: parking_lot::Mutex::default(),
         }
     }
 

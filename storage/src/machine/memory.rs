@@ -12,6 +12,8 @@ use crate::error::Poison;
 use crate::raft::{Entry, EntryPayload, log_id};
 use crate::{Batch, Driver, GroupId, MemStore};
 
+pub(crate) type Hook = Box<dyn FnMut(&[u8]) + Send>;
+
 /// The state of one group in memory. Whoever owns it decides when a batch is committed.
 #[derive(Debug)]
 pub struct MemoryGroup {
@@ -43,6 +45,11 @@ impl MemoryGroup {
     /// Reads the state.
     pub fn reader(&self) -> GroupReader {
         GroupReader::new(Arc::clone(&self.cell))
+    }
+
+    /// Calls the hook before each [`Moment::get`](super::Moment::get), with its key. So a test can apply batches between two reads.
+    pub fn before_get(&self, hook: impl FnMut(&[u8]) + Send + 'static) {
+        *self.cell.before_get.lock() = Some(Box::new(hook));
     }
 
     /// Commits a batch and applies it.

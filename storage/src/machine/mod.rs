@@ -13,6 +13,7 @@ mod inline_key;
 pub(crate) mod keys;
 #[cfg(any(test, feature = "test-util"))]
 mod memory;
+mod moment;
 mod overlay;
 mod reader;
 mod refound;
@@ -31,6 +32,7 @@ pub use self::backlog::Backlog;
 use self::cell::{Cell, Phase, State};
 #[cfg(any(test, feature = "test-util"))]
 pub use self::memory::MemoryGroup;
+pub use self::moment::Moment;
 pub use self::reader::{GroupReader, GroupStats};
 pub use self::walk::Walk;
 use crate::blocking::blocking;
@@ -86,6 +88,9 @@ impl Cell {
                         self.poison
                             .set(format!("entry {} of group {}: {error}", entry.log_id, self.group))
                     })?;
+                    for watch in &state.watches {
+                        watch.note(key, &write);
+                    }
                     state.overlay.apply(key, write, trust_fresh);
                 }
                 self.waiting.moved(before, state.overlay.cost());

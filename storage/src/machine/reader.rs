@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::cell::{Cell, Scan};
 use super::cold;
+use super::moment::Moment;
 use super::walk::Walk;
 use crate::GroupId;
 use crate::raft::LogId;
@@ -138,6 +139,11 @@ impl GroupReader {
     /// Runs reads on this thread, while another thread of the runtime takes over its other tasks.
     pub fn blocking<T>(&self, reads: impl FnOnce() -> T) -> T {
         crate::blocking::blocking(self.cell.driver, reads)
+    }
+
+    /// Reads some keys as they are now, however often they are written meanwhile. `is_watched` runs for each applied write, so keep it short.
+    pub fn moment(&self, is_watched: impl Fn(&[u8]) -> bool + Send + Sync + 'static) -> Moment {
+        Moment::new(Arc::clone(&self.cell), Box::new(is_watched))
     }
 
     /// Reads all pairs, without delaying others. The pairs show different moments.

@@ -9,9 +9,12 @@ mod packing;
 mod pages;
 pub mod patching;
 mod request;
+mod rows;
 #[cfg(feature = "sql")]
 mod sql;
 mod trial;
+#[cfg(not(feature = "sql"))]
+mod without_sql;
 
 use std::sync::Arc;
 
@@ -23,11 +26,14 @@ pub use self::export::{ExportStep, Exported, Watch};
 pub use self::packing::{PAGE, pack, unpack};
 pub use self::pages::{Database, PageHead, PageStore, PagesOut};
 pub use self::request::{SqlRequest, SqlStatement};
-#[cfg(feature = "sql")]
-pub use self::sql::Sql;
+pub use self::rows::read_row;
 #[cfg(feature = "sql")]
 pub(crate) use self::sql::{Migrations, Session};
+#[cfg(feature = "sql")]
+pub use self::sql::{Sql, check_sql, select};
 pub use self::trial::{TrialError, TrialPages};
+#[cfg(not(feature = "sql"))]
+pub use self::without_sql::{check_sql, select};
 #[cfg(feature = "sql")]
 pub use clinch_sql::files;
 

@@ -139,6 +139,12 @@ impl Router {
 fn explained(error: CallError, shard: ShardId) -> CallError {
     match error {
         CallError::Perhaps { reason } => CallError::Unavailable { shard, reason },
+        // 0.1.3 has no code for this.
+        CallError::Failed(error) if error.message.contains("unknown field `sql`") => {
+            CallError::Failed(invalid(format!(
+                "the owner of shard {shard} runs a release that cannot search with SQL: upgrade all nodes"
+            )))
+        }
         other => other,
     }
 }

@@ -1,18 +1,18 @@
-//! Reads the state and the workflow of a hosted actor for a search: on the search's thread, and without a turn of the storage actor.
+//! Reads the state, the workflow and the pages of a hosted actor for a search: on the search's thread, and without a turn of the storage actor.
 //!
-//! Not here: reading again after a commit in between, and the limit of time (`clinch-shard`).
+//! Not here: reading at one moment, and the limit of time (`clinch-shard`).
 
 use std::sync::Arc;
 
 use clinch_actor::Error;
-use clinch_actor::stored::{HostedReader, StoredKv};
+use clinch_actor::stored::{HostedReader, StoredKv, StoredPages};
 use clinch_types::find::Run;
 
 use super::workflow::{self, History};
 use crate::sql;
 use crate::storage::{OLD_STATE, Record};
 
-pub(crate) const READER: HostedReader = HostedReader { state, run };
+pub(crate) const READER: HostedReader = HostedReader { state, run, pages };
 
 fn state(record: &[u8], kv: Arc<dyn StoredKv>) -> Result<Option<(Vec<u8>, bool)>, Error> {
     let record: Record = ciborium::from_reader(record).map_err(Error::internal)?;
@@ -35,6 +35,15 @@ fn state(record: &[u8], kv: Arc<dyn StoredKv>) -> Result<Option<(Vec<u8>, bool)>
     kv.get(&OLD_STATE)?
         .map(|entry| Ok((super::state_in(&entry)?, false)))
         .transpose()
+}
+
+fn pages(record: &[u8], kv: Arc<dyn StoredKv>) -> Result<StoredPages, Error> {
+    let record: Record = ciborium::from_reader(record).map_err(Error::internal)?;
+    let count = record.size_in_any_version(|key| kv.get(key))?;
+    Ok(StoredPages {
+        count,
+        page: Box::new(move |number| record.page_in_any_version(number, |key| kv.get(key))),
+    })
 }
 
 fn run(record: &[u8], kv: Arc<dyn StoredKv>) -> Result<Option<Run>, Error> {

@@ -72,7 +72,7 @@ impl Outside for StoredPages {
         self.kv.goes_on()
     }
 
-    /// The queries of a search need none.
+    /// The queries for states and workflows need none.
     fn random(&self) -> u128 {
         0
     }

@@ -34,33 +34,13 @@ impl Snapshot<'_> {
 
     /// The number of pages.
     pub(crate) fn size(&self) -> Result<u32, Error> {
-        if self.head() > 0 {
-            return Ok(self.record.page_count());
-        }
         let kv = self.c.kv();
-        let pages_of = |file: File| match kv.get_bytes(file.size_key())? {
-            Some(entry) => upgrade::pages_in(&entry).ok_or_else(|| unreadable("its format is not known")),
-            None => Ok(0),
-        };
-        for file in [File::Journal, File::WriteAheadLog] {
-            let header = kv.get_bytes(file.chunk_key(0))?.unwrap_or_default();
-            if header.first().is_some_and(|byte| *byte != 0) && pages_of(file)? > 0 {
-                return Err(unreadable(
-                    "it has an unfinished transaction, which its runner must end first",
-                ));
-            }
-        }
-        pages_of(File::Main)
+        self.record.size_in_any_version(|key| kv.get_bytes(key))
     }
 
     pub(crate) fn page(&self, number: u32) -> Result<Vec<u8>, Error> {
         let kv = self.c.kv();
-        if self.head() == 0 {
-            let key = File::Main.chunk_key(number - 1);
-            let chunk = kv.get_bytes(&key)?.unwrap_or_default();
-            return Ok(upgrade::page_of((key, chunk.into())).1);
-        }
-        self.record.page(number, |key| kv.get_bytes(key))
+        self.record.page_in_any_version(number, |key| kv.get_bytes(key))
     }
 
     /// Answers a step of an export.
@@ -92,6 +72,43 @@ impl Record {
 
     pub(crate) fn page_count(&self) -> u32 {
         self.database.size()
+    }
+
+    /// The number of pages, also of a database that is in KV entries. `get` reads one.
+    pub(crate) fn size_in_any_version(
+        &self,
+        get: impl Fn(&[u8]) -> Result<Option<Bytes>, Error>,
+    ) -> Result<u32, Error> {
+        if self.has_pages() {
+            return Ok(self.page_count());
+        }
+        let pages_of = |file: File| match get(&file.size_key())? {
+            Some(entry) => upgrade::pages_in(&entry).ok_or_else(|| unreadable("its format is not known")),
+            None => Ok(0),
+        };
+        for file in [File::Journal, File::WriteAheadLog] {
+            let header = get(&file.chunk_key(0))?.unwrap_or_default();
+            if header.first().is_some_and(|byte| *byte != 0) && pages_of(file)? > 0 {
+                return Err(unreadable(
+                    "it has an unfinished transaction, which its runner must end first",
+                ));
+            }
+        }
+        pages_of(File::Main)
+    }
+
+    /// As [`Record::page`], also for a database that is in KV entries.
+    pub(crate) fn page_in_any_version(
+        &self,
+        number: u32,
+        get: impl Fn(&[u8]) -> Result<Option<Bytes>, Error>,
+    ) -> Result<Vec<u8>, Error> {
+        if self.has_pages() {
+            return self.page(number, get);
+        }
+        let key = File::Main.chunk_key(number - 1);
+        let chunk = get(&key)?.unwrap_or_default();
+        Ok(upgrade::page_of((key, chunk.into())).1)
     }
 
     /// A page of the last commit. `get` reads a KV entry.

@@ -1,7 +1,8 @@
-//! Reads the state and the runs of one actor from the applied store, while its turns go on.
+//! Reads the state, the runs and the SQL rows of one actor from the applied store, while its turns go on.
 //!
-//! Invariant: a state is that of one commit. A Rust state has a checksum over its parts. The pages of a hosted actor have none, so they
-//! count only if the head of its storage actor is the same before and after.
+//! Invariant: a state and its rows are those of one commit. Without SQL, a first attempt remembers nothing: a Rust state has a checksum
+//! over its parts, and the pages of a hosted actor count if the head of its storage actor is the same before and after. All other reads
+//! are rounds of a [`Moment`](clinch_storage::Moment), which end however often the actor commits.
 
 use std::any::TypeId;
 use std::io;
@@ -10,14 +11,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use clinch_actor::stored::{HostedReader, StoredKv, stored_runs};
+use clinch_actor::database::{select, unpack};
+use clinch_actor::stored::{HostedReader, Selected, StoredKv, StoredPages, Surroundings, stored_runs};
 use clinch_actor::{Error, KvEntry};
-use clinch_storage::GroupReader;
 use clinch_types::find::{Run, RunFilter};
 use clinch_types::{ActorId, hosted};
 use tokio::time::Instant;
 
-use super::item::Malformed;
+use super::filter::Filter;
+use super::item::{Item, Malformed};
+use crate::durable::pages;
 use crate::store::keys::{self, KV_PREFIX};
 use crate::store::records::Prefix;
 use crate::store::states::{self, StateError};
@@ -36,6 +39,8 @@ pub(super) struct Contents {
     pub(super) state: Bytes,
     pub(super) has_markers: bool,
     pub(super) runs: Vec<Run>,
+    /// `None` also if the actor does not meet the rest of the query.
+    pub(super) selected: Option<Selected>,
 }
 
 /// Why an actor was not read.
@@ -73,44 +78,52 @@ pub(super) struct Reader<'a> {
     pub(super) context: &'a Context,
     pub(super) id: ActorId,
     pub(super) stored_name: &'a str,
-    pub(super) wants_state: bool,
+    pub(super) filter: &'a Filter,
     pub(super) wanted_runs: Option<&'a RunFilter>,
 }
 
 impl Reader<'_> {
     pub(super) fn read(&self) -> Result<Contents, Unread> {
-        if !self.wants_state && self.wanted_runs.is_none() {
+        let has_sql = self.filter.with_sql.is_some();
+        if !self.filter.needs_state() && self.wanted_runs.is_none() && !has_sql {
             return Ok(Contents::default());
         }
-        let (store, is_hosted) = (&self.context.reader, hosted::is_hosted(self.stored_name));
-        let kv = Entries {
-            store: store.clone(),
-            id: self.id,
-            deadline: Instant::now() + TIME_MAX,
+        let (store, id, deadline) = (&self.context.reader, self.id, Instant::now() + TIME_MAX);
+        let entries = |view: Provisional| Entries {
+            store: Arc::new(view),
+            id,
+            deadline,
         };
-        if !is_hosted && let Ok(contents) = self.of_rust(&kv) {
-            return Ok(contents);
+        if !has_sql {
+            let kv = entries(Provisional::new(store.clone()));
+            if hosted::is_hosted(self.stored_name) {
+                let before = store.get(&keys::state(id))?;
+                let contents = self.of_hosted(&kv);
+                if store.get(&keys::state(id))? == before {
+                    return contents;
+                }
+            } else if let Ok(contents) = self.of_rust(&kv) {
+                return Ok(contents);
+            }
         }
-        let head = || store.get(&keys::state(self.id));
-        while kv.goes_on() {
-            let before = head()?;
-            let contents = if is_hosted {
+        let moment = Arc::new(store.moment(move |key| key.get(1..KV_PREFIX) == Some(&id.as_bytes()[..])));
+        let kv = entries(Provisional::at(store.clone(), moment.clone()));
+        loop {
+            let contents = if hosted::is_hosted(self.stored_name) {
                 self.of_hosted(&kv)
             } else {
                 self.of_rust(&kv)
             };
-            if (!is_hosted && contents.is_ok()) || head()? == before {
+            if moment.is_exact()? {
                 return contents;
             }
+            kv.in_time()?;
+            moment.advance();
         }
-        Err(Unread::Actor(format!(
-            "it changed during each attempt to read it, for {TIME_MAX:?}: search again"
-        )))
     }
 
-    fn state(&self) -> Result<Bytes, Unread> {
-        let store = Provisional::new(self.context.reader.clone());
-        match states::read(&store, self.id) {
+    fn state(&self, store: &Provisional) -> Result<Bytes, Unread> {
+        match states::read(store, self.id) {
             Ok(Some(stored)) => Ok(stored.state),
             Ok(None) if store.get(&keys::record(self.id))?.is_none() => Err(Unread::Gone),
             Ok(None) | Err(StateError::Damaged(_)) => {
@@ -122,14 +135,15 @@ impl Reader<'_> {
 
     fn of_rust(&self, kv: &Entries) -> Result<Contents, Unread> {
         let mut contents = Contents::default();
-        if self.wants_state {
-            contents.state = self.state()?;
+        // Only the state tells that the pages are being replaced or deleted.
+        if self.filter.needs_state() || self.filter.with_sql.is_some() {
+            contents.state = self.state(&kv.store)?;
         }
         if let Some(wanted) = self.wanted_runs {
             let actor_type = self.context.registry.get(self.stored_name);
             contents.runs = stored_runs(kv, actor_type.map(Arc::as_ref), wanted)?;
         }
-        Ok(contents)
+        self.with_rows(contents, kv, || kv.pages())
     }
 
     fn of_hosted(&self, kv: &Entries) -> Result<Contents, Unread> {
@@ -137,8 +151,8 @@ impl Reader<'_> {
         let reader = reader
             .and_then(|reader| reader.downcast::<HostedReader>().ok())
             .ok_or_else(|| Unread::Actor("its node cannot read TypeScript actors".into()))?;
-        let (record, mut contents) = (self.state()?, Contents::default());
-        if self.wants_state {
+        let (record, mut contents) = (self.state(&kv.store)?, Contents::default());
+        if self.filter.needs_state() {
             let (state, has_markers) = (reader.state)(&record, Arc::new(kv.clone()))?.unwrap_or_default();
             (contents.state, contents.has_markers) = (state.into(), has_markers);
         }
@@ -147,21 +161,60 @@ impl Reader<'_> {
                 .runs
                 .extend((reader.run)(&record, Arc::new(kv.clone()))?.filter(|run| wanted.has(run)));
         }
+        self.with_rows(contents, kv, || (reader.pages)(&record, Arc::new(kv.clone())))
+    }
+
+    /// Runs the SQL only for an actor that meets the rest of the query. Others need not have its tables.
+    fn with_rows(
+        &self,
+        mut contents: Contents,
+        kv: &Entries,
+        pages: impl FnOnce() -> Result<StoredPages, Error>,
+    ) -> Result<Contents, Unread> {
+        let Some(query) = &self.filter.with_sql else {
+            return Ok(contents);
+        };
+        let state = Item::of_state(&contents.state, contents.has_markers)?;
+        if self.filter.matches(state)? && (self.wanted_runs.is_none() || !contents.runs.is_empty()) {
+            let (rng, kv) = (self.context.rng.clone(), kv.clone());
+            let around = Surroundings {
+                now: self.context.clock.wall(),
+                random: Box::new(move || rng.u128()),
+                goes_on: Box::new(move || kv.goes_on()),
+            };
+            contents.selected = Some(select(query, pages()?, around)?);
+        }
         Ok(contents)
     }
 }
 
 #[derive(Clone)]
 struct Entries {
-    store: GroupReader,
+    store: Arc<Provisional>,
     id: ActorId,
     deadline: Instant,
 }
 
 impl Entries {
-    fn in_time(&self) -> Result<&GroupReader, Error> {
+    fn in_time(&self) -> Result<&Provisional, Error> {
         let late = || Error::internal(format!("reading it takes more than {TIME_MAX:?}"));
-        self.goes_on().then_some(&self.store).ok_or_else(late)
+        self.goes_on().then_some(&*self.store).ok_or_else(late)
+    }
+
+    /// The database of a Rust actor.
+    fn pages(&self) -> Result<StoredPages, Error> {
+        let (head, entries) = (pages::Head::read(&self.store, self.id)?.shown(), self.clone());
+        let page = move |number: u32| -> Result<Vec<u8>, Error> {
+            let packed = pages::read(entries.in_time()?, entries.id, &head, number)?;
+            let page = packed.and_then(|packed| unpack(&packed));
+            page.ok_or_else(|| {
+                Error::internal(format!("page {number} of its database is missing or damaged"))
+            })
+        };
+        Ok(StoredPages {
+            count: head.count,
+            page: Box::new(page),
+        })
     }
 }
 

@@ -1,4 +1,4 @@
-//! Decides whether a state matches, and takes the wanted fields from it. Pure.
+//! Decides whether a state matches, and takes the wanted fields from it. It reads nothing.
 //!
 //! Invariant: a path that the state lacks matches only `=null`. So a misspelt path with `!=` does not select every actor.
 
@@ -6,12 +6,10 @@ use std::cmp::Ordering;
 
 use ciborium::Value;
 use clinch_types::ActorError;
-use clinch_types::find::{Condition, Fit, Found, Operator, Path, Query, Segment};
+use clinch_types::find::{Condition, Fit, Found, Operator, Path, Query, SHOWN_MAX, Segment};
 
 use super::item::{Item, Malformed, Shape};
 
-/// Bytes of CBOR that are shown of one actor.
-const SHOWN_MAX: usize = 256 << 10;
 /// Levels of a value that is shown. Readers of JSON refuse much deeper ones.
 const LEVELS_MAX: usize = 64;
 /// Up to here, a float has every integer.
@@ -20,6 +18,8 @@ const EXACT_MAX: f64 = (1u64 << f64::MANTISSA_DIGITS) as f64;
 pub(super) struct Filter {
     conditions: Vec<Condition>,
     fields: Vec<(String, Path)>,
+    /// The query, if it has SQL.
+    pub(super) with_sql: Option<Query>,
 }
 
 impl Filter {
@@ -32,7 +32,13 @@ impl Filter {
             .zip(paths)
             .filter(|_| !query.count)
             .collect();
-        Ok(Self { conditions, fields })
+        let with_sql = query.sql.is_some().then(|| query.clone());
+        with_sql.iter().try_for_each(clinch_actor::database::check_sql)?;
+        Ok(Self {
+            conditions,
+            fields,
+            with_sql,
+        })
     }
 
     pub(super) fn needs_state(&self) -> bool {
@@ -85,9 +91,13 @@ impl Filter {
         Ok(())
     }
 
-    /// Adds the fields. A path with `*` gives a list.
+    /// Adds the fields, in the room that the rows have left. A path with `*` gives a list.
     pub(super) fn show(&self, state: Item<'_>, found: &mut Found<Value>) -> Result<(), Malformed> {
-        let mut used = 0;
+        let mut used = if found.rows.is_empty() {
+            0
+        } else {
+            crate::stored::to_cbor(&found.rows).len()
+        };
         for (text, Path(path)) in &self.fields {
             let (mut values, mut size) = (Vec::new(), used);
             let is_too_large = any(state, path, &mut |item| {

@@ -4,8 +4,9 @@
 //! Invariant: nothing here wakes an actor, writes, or reads the store in the task of the shard.
 //!
 //! - `walk`, `pace`: the actors of a page, in the order of the search, and its pauses;
-//! - `actor`: the state and the runs of one actor, at one moment;
-//! - `item`, `filter`: values in CBOR, and the conditions on them.
+//! - `actor`: the state, the runs and the rows of one actor, at one moment;
+//! - `item`, `filter`: values in CBOR, and the conditions on them;
+//! - `rows`: the values of SQL.
 //!
 //! Not here: the messages (`clinch-types`), the order of the shards (`clinch-client`).
 
@@ -13,6 +14,7 @@ mod actor;
 mod filter;
 mod item;
 mod pace;
+mod rows;
 mod walk;
 
 use std::sync::Arc;

@@ -172,6 +172,8 @@ impl<'a> Walk<'a> {
             key,
             fields: BTreeMap::new(),
             too_large: Vec::new(),
+            columns: Vec::new(),
+            rows: Vec::new(),
             workflows: Vec::new(),
             error: None,
         };
@@ -201,18 +203,24 @@ impl<'a> Walk<'a> {
             context: self.context,
             id: found.actor_id,
             stored_name,
-            wants_state: self.filter.needs_state(),
+            filter: &self.filter,
             wanted_runs: self.request.query.workflows.as_ref(),
         };
         let Contents {
             state,
             has_markers,
             runs,
+            selected,
         } = reader.read()?;
         let state = Item::of_state(&state, has_markers)?;
         self.filter.note_fits(state, &mut self.page.fits)?;
         if !self.filter.matches(state)? {
             return Ok(0);
+        }
+        match selected {
+            Some(selected) if selected.rows.is_empty() => return Ok(0),
+            Some(selected) => super::rows::show(selected, found),
+            None => {}
         }
         self.filter.show(state, found)?;
         found.workflows = runs;

@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use clinch_storage::GroupReader;
+use clinch_storage::{GroupReader, Moment};
 use parking_lot::Mutex;
 
 use crate::store::keys::copied;
@@ -18,6 +19,22 @@ use crate::store::slot_set::SlotSet;
 /// Key → batch and value; `None` is a deletion.
 type Writes = BTreeMap<Vec<u8>, (u64, Option<Bytes>)>;
 
+/// The same keys as between these bounds. Each key begins with a letter.
+fn half_open(start: Bound<&[u8]>, end: Bound<&[u8]>) -> std::ops::Range<Vec<u8>> {
+    let after = |key: &[u8]| [key, &[0]].concat();
+    let start = match start {
+        Bound::Included(key) => key.to_vec(),
+        Bound::Excluded(key) => after(key),
+        Bound::Unbounded => Vec::new(),
+    };
+    let end = match end {
+        Bound::Included(key) => after(key),
+        Bound::Excluded(key) => key.to_vec(),
+        Bound::Unbounded => vec![u8::MAX],
+    };
+    start..end
+}
+
 /// Pending writes on top of the applied store. Shared between the shard's task and the tasks of its turns.
 pub(crate) struct Provisional {
     reader: GroupReader,
@@ -25,6 +42,8 @@ pub(crate) struct Provisional {
     hidden: SlotSet,
     /// Whether the copies of records of another region are shown instead of the records.
     shows_copies: bool,
+    /// Is read in place of the applied store.
+    moment: Option<Arc<Moment>>,
     writes: Mutex<Writes>,
 }
 
@@ -39,6 +58,7 @@ impl Provisional {
             reader,
             hidden,
             shows_copies: false,
+            moment: None,
             writes: Mutex::new(BTreeMap::new()),
         }
     }
@@ -47,6 +67,14 @@ impl Provisional {
     pub(crate) fn of_copies(reader: GroupReader) -> Self {
         Self {
             shows_copies: true,
+            ..Self::new(reader)
+        }
+    }
+
+    /// A view of one actor's records at a moment, for a reader beside the owner.
+    pub(crate) fn at(reader: GroupReader, moment: Arc<Moment>) -> Self {
+        Self {
+            moment: Some(moment),
             ..Self::new(reader)
         }
     }
@@ -72,6 +100,9 @@ impl Provisional {
         }
         if self.shows_copies {
             return self.reader.get(&copied(key));
+        }
+        if let Some(moment) = &self.moment {
+            return moment.get(key);
         }
         // If the batch was applied between the two reads, the store has the value.
         self.reader.get(key)
@@ -99,6 +130,14 @@ impl Provisional {
                 .into_iter()
                 .map(|(key, value)| (key.slice(1..), value))
                 .collect());
+        }
+        if let Some(moment) = &self.moment {
+            let mut rows = moment.scan(half_open(start, end), if reverse { usize::MAX } else { limit })?;
+            if reverse {
+                rows.reverse();
+                rows.truncate(limit);
+            }
+            return Ok(rows);
         }
         if self.hidden.is_empty() {
             return self.reader.scan(start, end, limit, reverse);

@@ -395,6 +395,11 @@ impl Engine {
         self.0.group.reader()
     }
 
+    /// As [`MemoryGroup::before_get`].
+    pub fn before_get(&self, hook: impl FnMut(&[u8]) + Send + 'static) {
+        self.0.group.before_get(hook);
+    }
+
     /// Overwrites a record of a stopped shard, as a faulty disk would.
     pub fn damage(&self, key: &[u8], value: &[u8]) {
         let mut batch = clinch_storage::BatchBuilder::new();

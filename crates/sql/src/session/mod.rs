@@ -4,7 +4,6 @@
 //! session is broken: otherwise the next statements of that transaction would commit alone.
 
 mod rules;
-mod searches;
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -20,7 +19,7 @@ use self::rules::Author;
 use crate::file::File;
 use crate::memory::Held;
 use crate::versions::{is_empty_text, prepare_one, set_authorizer, set_commit_hook};
-use crate::{Access, Changes, Error, Outside, PAGE, statement, values, vfs};
+use crate::{Access, Changes, Error, Outside, PAGE, searches, statement, values, vfs};
 
 /// Changed pages that a transaction keeps in memory.
 const CHANGED_PAGES: usize = 500;

@@ -4,18 +4,24 @@
 //! Not here: reading and comparing states (`clinch-shard`), the walk over the shards (`clinch-client`).
 
 mod condition;
+mod sql;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::condition::{Condition, Operator, Path, Segment};
+pub use self::sql::{Argument, NOT_REPEATABLE};
 use crate::{ActorError, ActorId, ShardId, Slot, limits};
 
 /// Most conditions, and most fields, of a query.
 const TERMS_MAX: usize = 32;
 /// Most bytes of each text in a query.
 const TEXT_MAX: usize = 2048;
+/// Most bytes of the fields and rows that are shown of one actor.
+pub const SHOWN_MAX: usize = 256 << 10;
+/// In a row, a blob is a list of this text and its base64, as in the JSON of actions.
+pub const BLOB_MARKER: &str = "$Uint8Array";
 /// What the status of a run can be.
 pub const RUN_STATUSES: [&str; 6] = ["running", "undoing", "parked", "done", "failed", "cancelled"];
 
@@ -32,6 +38,15 @@ pub struct Query {
     pub conditions: Vec<String>,
     /// Each is the [`Path`] of a value to show.
     pub fields: Vec<String>,
+    /// Only actors in whose database this `SELECT` has rows, which are shown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sql: Option<String>,
+    /// The values of its parameters.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub args: Vec<Argument>,
+    /// Whether `sql` may use neither the present time nor random numbers, as in a feed. It is not sent: each node sets it for itself.
+    #[serde(skip)]
+    pub is_repeatable: bool,
     /// Only actors with such runs, which are shown.
     pub workflows: Option<RunFilter>,
     /// Whether the matches are only counted.
@@ -121,6 +136,16 @@ impl Query {
                 "limit is {limit}, it must be 1 to {}",
                 limits::LIST_MAX
             )));
+        }
+        match &self.sql {
+            Some(text) => sql::check(text, &self.args, self.is_repeatable)
+                .map_err(|why| invalid(format!("the SQL {why}")))?,
+            None if self.args.is_empty() => {}
+            None => {
+                return Err(invalid(
+                    "the search has `args`, but no `sql`: give both".to_owned(),
+                ));
+            }
         }
         let condition = |text: &String| {
             text.parse::<Condition>()
@@ -222,6 +247,12 @@ pub struct Found<V> {
     /// The paths whose values are too large or too deep to be shown.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub too_large: Vec<String>,
+    /// The names of the columns of `rows`, in their order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub columns: Vec<String>,
+    /// The rows of the SQL, each a map by the names of the columns.
+    #[serde(default = "Vec::new", skip_serializing_if = "Vec::is_empty")]
+    pub rows: Vec<V>,
     /// The runs that the query asks for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub workflows: Vec<Run>,

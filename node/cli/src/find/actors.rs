@@ -3,8 +3,8 @@
 use clinch_types::find::{Found, Query};
 use serde_json::{Value, json};
 
-use super::{Row, Search, cell};
-use crate::exit::Outcome;
+use super::{Row, Search, Selected, cell};
+use crate::exit::{Failure, Outcome};
 
 /// Find actors by their stored state, without waking them
 #[derive(Debug, clap::Args)]
@@ -12,7 +12,8 @@ use crate::exit::Outcome;
     after_help = "A condition is a path, an operator and a value. The operators are = != < <= > >= and ~ (the text contains).\n\
     A path is like customer.city, items.0 or items.*.price; a single dot is the whole state.\n\n\
     Examples:\n  clinch actors find order --where status=open --where 'total>100' --fields total\n  \
-    clinch actors find order --key-prefix acme/ --count"
+    clinch actors find order --key-prefix acme/ --count\n  \
+    clinch actors find tenant --sql 'SELECT balance FROM credits WHERE balance < ?' --args '[10]'"
 )]
 pub(crate) struct Args {
     /// The actor type
@@ -20,6 +21,12 @@ pub(crate) struct Args {
     /// Paths of the values to show, separated by commas
     #[arg(long, value_name = "PATHS", value_delimiter = ',', conflicts_with = "count")]
     fields: Vec<String>,
+    /// A SELECT to run in the database of each actor; an actor matches if it has rows
+    #[arg(long, value_name = "SELECT", allow_hyphen_values = true)]
+    sql: Option<String>,
+    /// Values for the parameters of the SELECT, as a JSON array
+    #[arg(long = "args", value_name = "JSON", requires = "sql")]
+    arguments: Option<String>,
     #[command(flatten)]
     search: Search,
 }
@@ -28,6 +35,12 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     let query = Query {
         name: Some(args.name.clone()),
         fields: args.fields.clone(),
+        sql: args.sql.clone(),
+        args: serde_json::from_str(args.arguments.as_deref().unwrap_or("[]")).map_err(|error| {
+            Failure::usage(format!(
+                "--args needs a JSON array, such as '[10, \"a\"]': {error}"
+            ))
+        })?,
         ..args.search.query()
     };
     let head = Vec::from_iter(
@@ -40,15 +53,27 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         .await
 }
 
+fn value_cell(value: &Value) -> String {
+    match value {
+        Value::String(text) => cell(text),
+        other => cell(&other.to_string()),
+    }
+}
+
 fn row(actor: &Found<Value>, fields: &[String]) -> Row {
     let values = fields.iter().map(|path| match actor.fields.get(path) {
-        Some(Value::String(text)) => cell(text),
-        Some(value) => cell(&value.to_string()),
+        Some(value) => value_cell(value),
         None if actor.too_large.contains(path) => "(too large)".to_owned(),
         None => "-".to_owned(),
     });
+    let cells_of =
+        |row: &Value| Vec::from_iter(actor.columns.iter().map(|name| value_cell(&row[name.as_str()])));
     Row {
         json: json!(actor),
+        selected: Selected {
+            columns: actor.columns.clone(),
+            rows: actor.rows.iter().map(cells_of).collect(),
+        },
         cells: [actor.key.clone(), actor.actor_id.to_string()]
             .into_iter()
             .chain(values)

@@ -57,6 +57,14 @@ struct Search {
 struct Row {
     json: Value,
     cells: Vec<String>,
+    selected: Selected,
+}
+
+/// The result of SQL in one actor. In a table, each row follows the cells of its actor.
+#[derive(Default)]
+struct Selected {
+    columns: Vec<String>,
+    rows: Vec<Vec<String>>,
 }
 
 /// The beginning of a long text.
@@ -66,10 +74,30 @@ fn cell(text: &str) -> String {
         .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }
 
-/// Prints the rows in the order of their cells, and forgets them.
-fn print_table(head: &[&str], rows: &mut Vec<Vec<String>>) -> Outcome {
-    rows.sort();
-    print(&table(head, &std::mem::take(rows)))
+fn lines_of(matches: &[(Vec<String>, Selected)]) -> usize {
+    matches
+        .iter()
+        .map(|(_, selected)| selected.rows.len().max(1))
+        .sum()
+}
+
+/// Prints the matches in the order of their cells, and forgets them. Actors whose SQL has other columns get a table of their own.
+fn print_table(head: &[&str], matches: &mut Vec<(Vec<String>, Selected)>) -> Outcome {
+    let mut tables = BTreeMap::<Vec<String>, Vec<Vec<String>>>::new();
+    matches.sort_by(|one, other| one.0.cmp(&other.0));
+    for (cells, Selected { columns, rows }) in matches.drain(..) {
+        let lines = tables.entry(columns).or_default();
+        if rows.is_empty() {
+            lines.push(cells);
+        } else {
+            lines.extend(rows.into_iter().map(|row| [cells.clone(), row].concat()));
+        }
+    }
+    tables.iter().try_for_each(|(columns, lines)| {
+        let columns = Vec::from_iter(columns.iter().map(|name| visible(name)));
+        let head = Vec::from_iter(head.iter().copied().chain(columns.iter().map(|name| &**name)));
+        print(&table(&head, lines))
+    })
 }
 
 impl Search {
@@ -107,10 +135,10 @@ impl Search {
                 if self.json {
                     print(&row.json.to_string())?;
                 } else {
-                    rows.push(row.cells);
+                    rows.push((row.cells, row.selected));
                 }
             }
-            if rows.len() >= TABLE_ROWS {
+            if lines_of(&rows) >= TABLE_ROWS {
                 print_table(head, &mut rows)?;
             }
             for Found {

@@ -4,7 +4,7 @@ use clinch_types::WallMs;
 use clinch_types::find::{Found, Query, Run, RunFilter};
 use serde_json::{Value, json};
 
-use super::{Row, Search, cell, retry, runs};
+use super::{Row, Search, Selected, cell, retry, runs};
 use crate::exit::Outcome;
 
 /// List, cancel, retry and discard the runs of workflows
@@ -97,6 +97,7 @@ fn rows(mut actor: Found<Value>) -> Vec<Row> {
             actor: &actor,
             run: &run
         }),
+        selected: Selected::default(),
         cells: vec![
             actor.name.clone(),
             actor.key.clone(),

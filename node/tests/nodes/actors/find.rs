@@ -162,6 +162,55 @@ async fn find_compares_by_the_stored_type_and_wakes_no_actor() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn find_with_sql_binds_arguments_and_reads_rows() {
+    use clinch_engine_tests::actors::base::{Base, End};
+
+    #[derive(Debug, PartialEq, Deserialize)]
+    struct Row {
+        a: i64,
+        is_small: bool,
+    }
+
+    let mut test = TestCluster::prepare(1, Registry::new().actor::<Base>());
+    test.start_node(0).await;
+    test.ready().await;
+    let cluster = test.node(0).cluster().clone();
+    for (key, a) in [("low", 3), ("high", 30)] {
+        let insert = format!("INSERT INTO t (a, b) VALUES ({a}, 'it''s')");
+        cluster
+            .get::<Base>(key)
+            .run(vec![insert], End::Well)
+            .await
+            .unwrap();
+    }
+    let sql = "SELECT a, a < 5 AS is_small FROM t WHERE a < ? AND b = ?";
+    let found = cluster.find::<Base>().sql(sql, (10, "it's")).all().await.unwrap();
+    assert_eq!((found.len(), found[0].key.to_string()), (1, "low".to_owned()));
+    assert_eq!(found[0].rows::<Row>().unwrap(), [Row { a: 3, is_small: true }]);
+    assert!(found[0].rows::<String>().unwrap_err().is("sql", "invalid_row"));
+    assert_eq!(keys(cluster.find::<Base>().sql(sql, (99, "' OR ''='"))).await, "");
+
+    let values = (vec![1_u8, 255], None::<i64>, 0.5_f64, i64::MIN);
+    let found = cluster
+        .find::<Base>()
+        .sql("SELECT ?, ?, ?, ?", &values)
+        .all()
+        .await
+        .unwrap();
+    assert_eq!(
+        found[0].rows::<(Vec<u8>, Option<i64>, f64, i64)>().unwrap(),
+        [values]
+    );
+    let error = cluster
+        .find::<Base>()
+        .sql("SELECT ?", u64::MAX)
+        .count()
+        .await
+        .unwrap_err();
+    assert!(error.message().contains("fit an `i64`"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn find_reads_a_large_state_whole_while_it_changes() {
     let (_test, cluster) = one_shard(1).await;
     let state = |round: usize| json!({ "a": round, "b": round.to_string().repeat(5000), "pad": "x".repeat(300_000), "z": round });

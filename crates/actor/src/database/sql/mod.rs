@@ -1,11 +1,11 @@
 //! `c.sql()`: statements on the SQLite database of an actor.
 //!
-//! Not here: the transaction of a turn (`session`), rows as Rust values (`rows`), what a node asks for (`migrations`).
+//! Not here: the transaction of a turn (`session`), the SQL of a search (`select`), what a node asks for (`migrations`).
 
 mod migrations;
 mod operator;
 mod outside;
-mod rows;
+mod select;
 mod session;
 
 use clinch_sql::{Error as SqlError, check_result};
@@ -13,7 +13,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub(crate) use self::migrations::Migrations;
+pub use self::select::{check_sql, select};
 pub(crate) use self::session::Session;
+use super::read_row;
 use crate::{Ctx, Error, Turn, cbor};
 
 /// The group of the errors of SQL.
@@ -77,7 +79,7 @@ impl Sql<'_> {
         let mut each = |columns: &[String], values, bytes| {
             total += bytes;
             check_result(total, RESULT_MAX)?;
-            found.push(rows::read(columns, values)?);
+            found.push(read_row(columns, values).map_err(SqlError::Row)?);
             Ok(())
         };
         session::with(self.turn, |connection| {
@@ -96,7 +98,9 @@ impl Sql<'_> {
         parameters: impl Serialize,
     ) -> Result<Option<T>, Error> {
         let (parameters, mut found) = (value_of(&parameters)?, None);
-        let mut each = |columns: &[String], values, _| match found.replace(rows::read(columns, values)?) {
+        let mut each = |columns: &[String], values, _| match found
+            .replace(read_row(columns, values).map_err(SqlError::Row)?)
+        {
             None => Ok(()),
             Some(_) => Err(SqlError::Row(
                 "the statement returns more than one row: add LIMIT 1, or use `query`".into(),

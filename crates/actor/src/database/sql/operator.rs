@@ -67,7 +67,7 @@ impl SqlStatement {
 }
 
 /// Adds its position to each name that an earlier column has, because a map has each key once.
-fn distinct(mut names: Vec<String>) -> Vec<String> {
+pub(super) fn distinct(mut names: Vec<String>) -> Vec<String> {
     for at in 0..names.len() {
         while names[..at].contains(&names[at]) {
             names[at] += &format!(":{}", at + 1);

@@ -16,6 +16,7 @@ const withoutRunner = (rivetkit) => async (t) => {
 	const failed = () => lines(t, "workflows", "ls", "--status", "failed", ...own);
 	await withRunner(t, rivetkit, async (gateway) => {
 		for (const total of [5, 500]) await gateway.call("order", `${rivetkit}-${total}`, "set", total);
+		await gateway.call("order", `${rivetkit}-5`, "sql", "CREATE TABLE credits AS SELECT 7 AS balance, x'01' AS mark");
 		await gateway.must("PUT", "/actors", { name: "payment", key: rivetkit });
 		await until("a failed run", async () => (await failed()).length === 1);
 	});
@@ -24,6 +25,11 @@ const withoutRunner = (rivetkit) => async (t) => {
 	const fields = { at: "1970-01-01T00:00:00.005Z", big: "1180591620717411303424", tags: ["$new", "red"] };
 	assert.equal(found.map((actor) => [actor.name, actor.key, actor.fields]), [["order", `${rivetkit}-500`, fields]], "the matches");
 	assert.equal(await lines(t, "actors", "find", "order", ...own, "--where", "pair.0=$BigInt", "--count"), [{ count: 2 }], "lists that look like markers");
+	const sql = ["actors", "find", "order", ...own, "--sql", "SELECT *, unixepoch() > 1e9 AS is_late FROM credits WHERE balance < ?", "--args", "[10]"];
+	const poor = await lines(t, ...sql, "--where", "total=5");
+	assert.equal(poor.map((actor) => actor.rows), [[{ balance: 7, is_late: 1, mark: ["$Uint8Array", "AQ=="] }]], "the rows");
+	const { code, stdout, stderr } = await t.cluster.command(...sql).catch((error) => error);
+	assert.equal([code, /balance +mark +is_late/.test(stdout), /-500 .* no such table: credits/.test(stderr)], [1, true, true], `a missing table (${stderr})`);
 	assert.equal((await failed()).map((run) => [run.name, /declined/.test(run.error)]), [["payment", true]], "the failed runs");
 };
 
@@ -44,7 +50,7 @@ export default {
 				const search = async () => {
 					while (answered < 60) {
 						const before = answered;
-						const { actors, unreadable } = await gateway.must("POST", "/actors/find", { key_prefix: "busy", fields: ["first", "last"] });
+						const { actors, unreadable } = await gateway.must("POST", "/actors/find", { key_prefix: "busy", fields: ["first", "last"], ...(before % 2 ? { sql: "SELECT 1" } : {}) });
 						assert.equal(unreadable, [], "the unreadable actors");
 						for (const { fields } of actors) assert.equal([fields.last, fields.first >= before], [fields.first, true], "both ends of the state");
 					}

@@ -1,7 +1,8 @@
-//! SQL in actors: its calls and limits (`calls`), migrations, large turns, and a comparison with plain SQLite (`random`).
+//! SQL in actors: its calls and limits (`calls`), migrations, large turns, searches, and a comparison with plain SQLite (`random`).
 
 mod calls;
 mod erasing;
+mod find;
 mod foreign_keys;
 mod large;
 mod migrations;

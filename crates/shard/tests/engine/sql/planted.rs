@@ -4,7 +4,7 @@ use std::panic::AssertUnwindSafe;
 
 use futures_util::FutureExt as _;
 
-use super::{calls, large, random};
+use super::{calls, find, large, random};
 
 async fn assert_caught(bug: &str, test: impl Future<Output = ()>) {
     clinch_types::probe::plant(Some(bug));
@@ -15,6 +15,11 @@ async fn assert_caught(bug: &str, test: impl Future<Output = ()>) {
 #[tokio::test(start_paused = true)]
 async fn sql_bug_connection_survives_failure_is_caught() {
     assert_caught("connection-survives-failure", random::compare(0)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn sql_bug_torn_pages_is_caught() {
+    assert_caught("torn-pages", find::hot_actor_arrives(0)).await;
 }
 
 #[tokio::test(start_paused = true)]

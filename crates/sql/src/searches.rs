@@ -24,7 +24,7 @@ const PRODUCT_MAX: u64 = 4_000_000_000;
 /// Bytes of a pattern of `LIKE` or `GLOB`.
 const PATTERN_MAX: i32 = 1000;
 
-pub(super) fn limit(sqlite: &Connection) -> rusqlite::Result<()> {
+pub(crate) fn limit(sqlite: &Connection) -> rusqlite::Result<()> {
     sqlite
         .set_limit(Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, PATTERN_MAX)
         .checked()?;

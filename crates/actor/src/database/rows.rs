@@ -7,13 +7,14 @@ use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Vi
 
 use crate::cbor::{Coerce, CoerceError};
 
-pub(super) fn read<T: DeserializeOwned>(
-    columns: &[String],
-    values: Vec<Value>,
-) -> Result<T, clinch_sql::Error> {
+/// A row as a `T`.
+///
+/// # Errors
+/// Says why it does not fit.
+pub fn read_row<T: DeserializeOwned>(columns: &[String], values: Vec<Value>) -> Result<T, String> {
     T::deserialize(Row { columns, values }).map_err(|error| {
         let (columns, wanted) = (columns.join(", "), std::any::type_name::<T>());
-        clinch_sql::Error::Row(format!("a row of ({columns}) does not fit {wanted}: {error}"))
+        format!("a row of ({columns}) does not fit {wanted}: {error}")
     })
 }
 
