@@ -124,6 +124,7 @@ pub use clinch_server::{
 };
 pub use clinch_shard::{EventBatch, EventHub, EventStream, ProposerConfig};
 pub use clinch_transport::{CertBundle, PeerId};
+pub use clinch_types::feed::{Change, FeedPage, Place, UnavailableShard};
 pub use clinch_types::keyed::Idempotency;
 pub use clinch_types::{
     ActorError, ActorId, ActorInfo, CallError, CallMeta, Epoch, Key, KeyError, NodeId, Reaction, RegionId,

@@ -20,6 +20,7 @@ pub mod fuzzing;
 mod group;
 mod layout;
 mod log;
+mod log_reader;
 mod lost_log;
 mod machine;
 pub mod messages;
@@ -47,6 +48,7 @@ pub use error::{OpenError, Poisoned};
 pub use group::GroupId;
 pub use layout::{RegionsMark, can_be_downgraded};
 pub use log::GroupLog;
+pub use log_reader::LogReader;
 #[cfg(any(test, feature = "test-util"))]
 pub use machine::MemoryGroup;
 pub use machine::{Backlog, GroupMachine, GroupReader, GroupSnapshotBuilder, GroupStats, Moment, Walk};

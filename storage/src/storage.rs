@@ -86,6 +86,22 @@ impl Core {
         done
     }
 
+    /// Keeps the entries of a group after this one for the next seconds, unless the log is filling up.
+    pub(crate) fn keep_for_reader(&self, group: GroupId, after: u64) {
+        /// How long a copy, a backup or a feed may take until it reads again.
+        const COPY_WAIT_MS: usize = 10_000;
+        let Some(cell) = self.cells.lock().get(&group).cloned() else {
+            return;
+        };
+        let (now, mut state) = (Instant::now(), cell.state.write());
+        let is_over = |until: Instant| until <= now && !planted!("reader-pins-log");
+        while state.copying.pop_front_if(|(_, until)| is_over(*until)).is_some() {}
+        // The feeds of an idle shard all ask for the same.
+        state.copying.pop_back_if(|(kept, _)| *kept == after);
+        let until = now + Duration::from_millis(limit!("storage.copy_wait_ms", COPY_WAIT_MS) as u64);
+        state.copying.push_back((after, until));
+    }
+
     /// A number that is unique in this process.
     pub(crate) fn next_number(&self) -> u64 {
         self.numbers.fetch_add(1, Ordering::Relaxed)
@@ -602,25 +618,13 @@ impl Storage {
         {
             return Ok(None);
         }
-        self.keep_for_copy(group, after);
+        self.core.keep_for_reader(group, after);
         let entries = entries.into_iter().take_while(|entry| entry.log_id.index <= upto);
         let writes = entries.map(|entry| match entry.payload {
             EntryPayload::Normal(batch) => (entry.log_id.index, batch),
             EntryPayload::Blank | EntryPayload::Membership(_) => (entry.log_id.index, Batch::empty()),
         });
         Ok(Some(writes.collect()))
-    }
-
-    fn keep_for_copy(&self, group: GroupId, after: u64) {
-        /// How long a copy may take until it reads again.
-        const COPY_WAIT_MS: usize = 10_000;
-        let Some(cell) = self.core.cells.lock().get(&group).cloned() else {
-            return;
-        };
-        let (now, mut state) = (Instant::now(), cell.state.write());
-        while state.copying.pop_front_if(|(_, until)| *until <= now).is_some() {}
-        let until = now + Duration::from_millis(limit!("storage.copy_wait_ms", COPY_WAIT_MS) as u64);
-        state.copying.push_back((after, until));
     }
 
     /// Runs [`StateStore::check_files`], unless the disk is nearly full or the store is not verified yet. Blocks.
@@ -700,7 +704,8 @@ impl Storage {
                 state.flushed.index()?
             };
             let sending = state.sending.keys().next().filter(|_| !is_full);
-            let copying = state.copying.iter().filter(|(_, until)| *until > now && !presses);
+            let is_kept = |until: Instant| (until > now && !presses) || planted!("reader-pins-log");
+            let copying = state.copying.iter().filter(|(_, until)| is_kept(*until));
             let needed = copying.map(|(after, _)| after).chain(sending);
             needed.fold(flushed, |lowest, index| lowest.min(*index))
         };

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use clinch_actor::Error;
+use clinch_types::feed::FeedPage;
 use clinch_types::find::{Found, Page, Path, Query, invalid};
 use clinch_types::{ActorError, ActorId, Key, group};
 use futures_util::stream::{self, BoxStream};
@@ -13,13 +14,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::{Cluster, FindCursor, find_sql};
+use crate::{Cluster, Feed, FindCursor, find_sql};
 
 /// A search through the committed states of one type, from [`Cluster::find`]. It wakes no actor, and is no snapshot.
 ///
 /// A path is like `customer.city`, `items.0` or `items.*.price`. A value is a text, a number, a boolean or `None`. All conditions must hold.
 #[derive(Clone)]
-#[must_use = "a search runs with `stream`, `all` or `count`"]
+#[must_use = "a search runs with `stream`, `all`, `count` or `follow`"]
 pub struct Find {
     cluster: Cluster,
     namespace: String,
@@ -152,6 +153,22 @@ impl Find {
         Ok(count)
     }
 
+    /// All matches, and then their changes, without end. `cursor` is that of the last page that was applied.
+    ///
+    /// Apply the pages in order, and store each cursor together with its changes. An actor that cannot be read is a `put` with an
+    /// [`error`](FoundActor::error). A shard that is away only delays its changes. Any error ends the stream, such as
+    /// `feed.other_cluster` for the cursor of another cluster.
+    pub fn follow(self, cursor: Option<String>) -> BoxStream<'static, Result<FeedPage<FoundActor>, Error>> {
+        let feed = Feed::new(self.cluster.router().clone(), &self.namespace, self.query);
+        let step = |(feed, cursor): (Result<Feed, ActorError>, Option<String>)| async move {
+            let feed = feed?;
+            let page = Box::pin(feed.wait(cursor.as_deref(), || false)).await?;
+            let next = (Ok(feed), Some(page.cursor.clone()));
+            Ok::<_, Error>(Some((page.try_map(FoundActor::with_error)?, next)))
+        };
+        stream::try_unfold((self.mistake.map_or(feed, Err), cursor), step).boxed()
+    }
+
     fn pages(self) -> BoxStream<'static, Result<Page<Value>, Error>> {
         let step = |next: Option<(Self, Option<FindCursor>)>| async move {
             let Some((find, cursor)) = next else {
@@ -205,12 +222,18 @@ pub struct FoundActor {
     too_large: Vec<String>,
     columns: Vec<String>,
     rows: Vec<Value>,
+    error: Option<Error>,
 }
 
 impl FoundActor {
     fn of(found: Found<Value>) -> Result<Self, Error> {
         check_readable(&found)?;
+        Self::with_error(found)
+    }
+
+    fn with_error(found: Found<Value>) -> Result<Self, Error> {
         Ok(Self {
+            error: check_readable(&found).err(),
             id: found.actor_id,
             key: Key::parse(&found.key)?,
             fields: found.fields,
@@ -220,11 +243,17 @@ impl FoundActor {
         })
     }
 
+    /// `actor.unreadable`, if a [feed](Find::follow) could not read it. Its fields and rows then give this error, too.
+    pub fn error(&self) -> Option<&Error> {
+        self.error.as_ref()
+    }
+
     /// The rows of [`Find::sql`]. Each is read as a struct by the names of its columns, as a tuple, or as its only value.
     ///
     /// # Errors
     /// `sql.invalid_row` when one is not a `T`.
     pub fn rows<T: DeserializeOwned>(&self) -> Result<Vec<T>, Error> {
+        self.error.clone().map_or(Ok(()), Err)?;
         let rows = self.rows.iter().map(|row| find_sql::row(&self.columns, row));
         rows.collect::<Result<_, String>>()
             .map_err(|why| Error::new("sql", "invalid_row", format!("in actor {}, {why}", self.id)))
@@ -235,6 +264,7 @@ impl FoundActor {
     /// # Errors
     /// When it is not a `T`, or was too large to be returned.
     pub fn field<T: DeserializeOwned>(&self, path: &str) -> Result<T, Error> {
+        self.error.clone().map_or(Ok(()), Err)?;
         let value = match self.fields.get(path) {
             Some(value) => T::deserialize(value).map_err(|error| format!("does not fit: {error}")),
             None if self.too_large.iter().any(|other| other == path) => {

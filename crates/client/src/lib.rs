@@ -22,5 +22,5 @@ pub use feed_frame::FeedFrame;
 pub use find::{Find, FoundActor};
 pub use http::{HttpClient, encode as percent_encode, gateway_url};
 pub use recent::Recent;
-pub use router::{BoxFuture, FindCursor, FindStep, LocalShards, RoutedCall, Router, RouterConfig};
+pub use router::{BoxFuture, Feed, FindCursor, FindStep, LocalShards, RoutedCall, Router, RouterConfig};
 pub use trust::Trust;

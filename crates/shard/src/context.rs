@@ -11,7 +11,7 @@ use std::time::Duration;
 use clinch_actor::trouble::Troubles;
 use clinch_actor::{Caller, Registry};
 use clinch_seams::{NodeRng, Tasks};
-use clinch_storage::GroupReader;
+use clinch_storage::{GroupReader, LogReader};
 use clinch_types::{Clock, ClusterId, Homes, NodeId, RegionId, ShardId, WallMs};
 use tokio::sync::mpsc;
 
@@ -38,6 +38,8 @@ pub struct Context {
     pub expose_errors: bool,
     /// Reads the committed and applied state.
     pub reader: GroupReader,
+    /// Reads the entries that have led to it.
+    pub log: LogReader,
     /// The registered actor types.
     pub registry: Registry,
     /// Carries calls to other actors.

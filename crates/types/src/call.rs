@@ -267,6 +267,13 @@ pub enum CallOp {
     /// Begins or changes a [relay](crate::relay) of the actor with this id. The output is a [`Changed`](crate::relay::Changed) encoded
     /// with [`codec`](crate::codec).
     Relay(Box<crate::relay::Change>),
+    /// Does a step of a feed, without waking an actor. The target only leads to the shard.
+    Changes {
+        /// The namespace of the actors.
+        namespace: String,
+        /// A [`Request`](crate::feed::Request) as CBOR.
+        request: Vec<u8>,
+    },
     // New operations go here: the next one has no number on the wire.
     /// Several sends of one queue, under the request id of the first. The output is the [number](crate::wire::arrived_in) of those that
     /// have arrived, and an error is that of the first send.
@@ -278,7 +285,12 @@ impl CallOp {
     pub fn is_look(&self) -> bool {
         matches!(
             self,
-            Self::Look | Self::Turns { .. } | Self::Stored { .. } | Self::ReadKv { .. } | Self::Find { .. }
+            Self::Look
+                | Self::Turns { .. }
+                | Self::Stored { .. }
+                | Self::ReadKv { .. }
+                | Self::Find { .. }
+                | Self::Changes { .. }
         )
     }
 
@@ -315,7 +327,7 @@ impl CallOp {
                 KeyedOp::Step(_) => Ok(()),
             },
             Self::ReadKv { key } => over("KV key", key.len(), limits::KV_KEY_MAX),
-            Self::Find { namespace, request } => {
+            Self::Find { namespace, request } | Self::Changes { namespace, request } => {
                 over("namespace", namespace.len(), limits::NAMESPACE_MAX)?;
                 over("request", request.len(), limits::ARGS_MAX)
             }

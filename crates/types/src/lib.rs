@@ -10,6 +10,7 @@ pub mod codec;
 mod conn;
 mod engine_error;
 mod error;
+pub mod feed;
 pub mod find;
 mod homes;
 pub mod hosted;

@@ -144,7 +144,7 @@ fn batch_keeps_its_bytes_and_only_a_send_can_be_one() {
     });
     let batch = CallOp::SendBatch(SendBatch(sends.into()));
     assert!(codec::encode(&batch).is_err());
-    assert!(codec::decode::<CallOp>(&[1, 30, 0]).is_err());
+    assert!(codec::decode::<CallOp>(&[1, 31, 0]).is_err());
     Parts { dedup, op, ..PLAIN }.assert_is(|request| (request.dedup, request.op) = (Dedup::Send, batch));
     Parts { op, ..PLAIN }.assert_is(|request| request.op = action("$sends", args.into()));
     assert_eq!(wire::output_of_batch(256), [0, 0, 1, 0]);

@@ -84,6 +84,11 @@ fn looks_are_written_as_they_always_will_be() {
         written(&CallOp::Find { namespace, request }),
         [1, 27, 1, 97, 1, 7]
     );
+    let (namespace, request) = ("a".to_owned(), vec![7]);
+    assert_eq!(
+        written(&CallOp::Changes { namespace, request }),
+        [1, 30, 1, 97, 1, 7]
+    );
     assert_eq!(written(&CallOp::Image { request: vec![7] }), [1, 28, 1, 7]);
     let turns = CallOp::Turns {
         from: WallMs(1),

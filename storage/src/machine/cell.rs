@@ -52,7 +52,7 @@ pub(crate) struct State {
     pub(crate) phase: Phase,
     /// Start indexes of the snapshots being sent, with the number of snapshots for each.
     pub(crate) sending: BTreeMap<u64, u32>,
-    /// The positions from which copies in other regions have lately read the log, each with the time until which it is kept.
+    /// The positions from which copies, backups and feeds have lately read the log, each with the time until which it is kept.
     pub(crate) copying: VecDeque<(u64, Instant)>,
     /// Those of the open [moments](super::Moment).
     pub(crate) watches: Vec<Arc<Watch>>,

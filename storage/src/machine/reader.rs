@@ -136,6 +136,14 @@ impl GroupReader {
         cold::on_thread(self.cell.driver, &cold::SEARCH_THREADS, reads)
     }
 
+    /// As [`GroupReader::search`], on one of the threads for feeds.
+    pub fn follow<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
+        &self,
+        reads: F,
+    ) -> impl Future<Output = Option<T>> + Send + use<T, F> {
+        cold::on_thread(self.cell.driver, &cold::FEED_THREADS, reads)
+    }
+
     /// Runs reads on this thread, while another thread of the runtime takes over its other tasks.
     pub fn blocking<T>(&self, reads: impl FnOnce() -> T) -> T {
         crate::blocking::blocking(self.cell.driver, reads)

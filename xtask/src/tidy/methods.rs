@@ -34,7 +34,7 @@ const LIMITS: [Limit; 4] = [
         name: "Storage",
         keyword: "impl",
         folder: "storage/src",
-        methods: 81,
+        methods: 80,
         instead: "give the feature a type of its own, which holds the parts that it needs",
     },
     Limit {

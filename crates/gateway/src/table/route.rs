@@ -97,11 +97,29 @@ impl Route {
                 ask_backend(gateway, request, handler).await
             })
         });
+        route.for_readers(name)
+    }
+
+    /// As [`Route::reading_namespace`], but the handler also gets a namespace that does not exist.
+    ///
+    /// # Panics
+    /// If the path is not below `/actors/`.
+    pub fn reading_any_namespace<B: Backend, T: Serialize + 'static>(
+        name: &'static str,
+        handler: BackendHandler<B, T>,
+    ) -> Self {
+        let route = Self::new(name, move |gateway, request| {
+            Box::pin(ask_backend(gateway, request, handler))
+        });
+        route.for_readers(name)
+    }
+
+    fn for_readers(self, name: &str) -> Self {
         assert!(
-            route.pattern.starts_with("/actors/"),
+            self.pattern.starts_with("/actors/"),
             "{name} is not below /actors/"
         );
-        route.open_to(Access::SecretInNamespace).audit(Audit::IfRefused)
+        self.open_to(Access::SecretInNamespace).audit(Audit::IfRefused)
     }
 
     /// As [`Route::of_backend`], for a row that needs a runner token for [`RouteRequest::namespace`].

@@ -242,6 +242,7 @@ impl Memory {
             }
             CallOp::Keyed(_)
             | CallOp::Find { .. }
+            | CallOp::Changes { .. }
             | CallOp::Stored { .. }
             | CallOp::Sql { .. }
             | CallOp::Sends { .. }

@@ -13,6 +13,7 @@ import engine from "./scenarios/engine.mjs";
 import erasing from "./scenarios/erasing.mjs";
 import { bank, orders, withRust } from "./scenarios/examples.mjs";
 import find from "./scenarios/find.mjs";
+import follow from "./scenarios/follow.mjs";
 import guides from "./scenarios/guides.mjs";
 import images from "./scenarios/images.mjs";
 import imports from "./scenarios/imports.mjs";
@@ -145,7 +146,7 @@ async function runGroup(group, job) {
 // The longest first.
 const groups = [
 	moves, engine, upgrades, ...imports(opt.all), kills, keys, guides, stops, replacing, up, parts, pools, starts, inspect, trouble, worker, oldServerless,
-	...asOnRivet, rustSdk, regions, ...patches, erasing, images, bank, dev, find, scoped, tenants, rivetApi, orders, withRust, callers, creation, web, limits,
+	...asOnRivet, rustSdk, regions, ...patches, erasing, images, bank, dev, find, follow, scoped, tenants, rivetApi, orders, withRust, callers, creation, web, limits,
 ];
 const score = new Score();
 if (opt.list) {

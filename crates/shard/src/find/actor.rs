@@ -15,7 +15,7 @@ use clinch_actor::database::{select, unpack};
 use clinch_actor::stored::{HostedReader, Selected, StoredKv, StoredPages, Surroundings, stored_runs};
 use clinch_actor::{Error, KvEntry};
 use clinch_types::find::{Run, RunFilter};
-use clinch_types::{ActorId, hosted};
+use clinch_types::{ActorId, Version, hosted};
 use tokio::time::Instant;
 
 use super::filter::Filter;
@@ -37,6 +37,8 @@ const REASON_MAX: usize = 512;
 #[derive(Default)]
 pub(super) struct Contents {
     pub(super) state: Bytes,
+    /// `None` if the state was not read.
+    pub(super) version: Option<Version>,
     pub(super) has_markers: bool,
     pub(super) runs: Vec<Run>,
     /// `None` also if the actor does not meet the rest of the query.
@@ -122,9 +124,9 @@ impl Reader<'_> {
         }
     }
 
-    fn state(&self, store: &Provisional) -> Result<Bytes, Unread> {
+    fn state(&self, store: &Provisional) -> Result<(Bytes, Option<Version>), Unread> {
         match states::read(store, self.id) {
-            Ok(Some(stored)) => Ok(stored.state),
+            Ok(Some(stored)) => Ok((stored.state, Some(stored.version))),
             Ok(None) if store.get(&keys::record(self.id))?.is_none() => Err(Unread::Gone),
             Ok(None) | Err(StateError::Damaged(_)) => {
                 Err(Unread::Actor("its stored state is incomplete or damaged".into()))
@@ -137,7 +139,7 @@ impl Reader<'_> {
         let mut contents = Contents::default();
         // Only the state tells that the pages are being replaced or deleted.
         if self.filter.needs_state() || self.filter.with_sql.is_some() {
-            contents.state = self.state(&kv.store)?;
+            (contents.state, contents.version) = self.state(&kv.store)?;
         }
         if let Some(wanted) = self.wanted_runs {
             let actor_type = self.context.registry.get(self.stored_name);
@@ -151,7 +153,11 @@ impl Reader<'_> {
         let reader = reader
             .and_then(|reader| reader.downcast::<HostedReader>().ok())
             .ok_or_else(|| Unread::Actor("its node cannot read TypeScript actors".into()))?;
-        let (record, mut contents) = (self.state(&kv.store)?, Contents::default());
+        let (record, version) = self.state(&kv.store)?;
+        let mut contents = Contents {
+            version,
+            ..Contents::default()
+        };
         if self.filter.needs_state() {
             let (state, has_markers) = (reader.state)(&record, Arc::new(kv.clone()))?.unwrap_or_default();
             (contents.state, contents.has_markers) = (state.into(), has_markers);

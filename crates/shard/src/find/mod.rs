@@ -3,6 +3,7 @@
 //! The task of the shard only confirms that it is the owner, as for any read. Then another thread reads a page from the applied store.
 //! Invariant: nothing here wakes an actor, writes, or reads the store in the task of the shard.
 //!
+//! - `feed`: the log and the actors, for a step of a feed;
 //! - `walk`, `pace`: the actors of a page, in the order of the search, and its pauses;
 //! - `actor`: the state, the runs and the rows of one actor, at one moment;
 //! - `item`, `filter`: values in CBOR, and the conditions on them;
@@ -11,6 +12,7 @@
 //! Not here: the messages (`clinch-types`), the order of the shards (`clinch-client`).
 
 mod actor;
+mod feed;
 mod filter;
 mod item;
 mod pace;
@@ -41,16 +43,17 @@ pub(crate) fn refusal(serving: &Serving<'_>, namespace: &str) -> Option<CallErro
         })
 }
 
-/// For a search, returns a receiver that adds the page to the owner's empty answer. For other operations, returns `reply`.
+/// For a search or a feed, returns a receiver that adds the page to the owner's empty answer. For other operations, returns `reply`.
 #[inline]
 pub(crate) fn with_page(reply: ReplyTo, op: &CallOp, context: &Arc<Context>, deadline: Instant) -> ReplyTo {
-    let CallOp::Find { namespace, request } = op else {
+    let (CallOp::Find { namespace, request } | CallOp::Changes { namespace, request }) = op else {
         return reply;
     };
     let search = Search {
         context: context.clone(),
         namespace: namespace.clone(),
         request: request.clone(),
+        is_feed: matches!(op, CallOp::Changes { .. }),
     };
     ReplyTo::Remote(Box::new(Waiting {
         search,
@@ -63,9 +66,29 @@ struct Search {
     context: Arc<Context>,
     namespace: String,
     request: Vec<u8>,
+    is_feed: bool,
 }
 
 impl Search {
+    /// Reads on another thread. `None` after a panic.
+    async fn on_thread(self) -> Option<Result<Vec<u8>, CallError>> {
+        let store = self.context.reader.clone();
+        if !self.is_feed {
+            return store.search(move || self.page()).await;
+        }
+        let request = match feed::request_in(&self.request) {
+            Ok(request) => request,
+            Err(error) => return Some(Err(error)),
+        };
+        let walks = feed::walks(&request);
+        let step = move || feed::reply(&self.context, &self.namespace, &request);
+        if walks {
+            store.search(step).await
+        } else {
+            store.follow(step).await
+        }
+    }
+
     fn page(&self) -> Result<Vec<u8>, CallError> {
         let request: Request = ciborium::from_reader(&self.request[..])
             .map_err(|error| invalid(format!("the search cannot be read: {error}")))?;
@@ -96,7 +119,7 @@ impl RemoteCaller for Waiting {
             return reply.respond(confirmed);
         };
         let context = search.context.clone();
-        let page = context.reader.search(move || search.page());
+        let page = search.on_thread();
         context.tasks.spawn_until_stop(async move {
             let page = tokio::time::timeout_at(deadline, page)
                 .await

@@ -9,8 +9,9 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use ciborium::Value;
+use clinch_types::feed::Look;
 use clinch_types::find::{Found, Page, Request};
-use clinch_types::{ActorError, ActorId, RegionId, Slot, codec, hosted, limits};
+use clinch_types::{ActorError, ActorId, RegionId, Slot, Version, codec, hosted, limits};
 use tokio::time::Instant;
 
 use super::actor::{Contents, Reader, Unread};
@@ -20,14 +21,15 @@ use super::pace::Pace;
 use crate::store::keys::{self, ActorRecord};
 use crate::store::kinds::RecordKind;
 use crate::store::records::Prefix;
-use crate::{Context, given_slots};
+use crate::store::states;
+use crate::{Context, Provisional, given_slots};
 
 /// The time of work after which a page ends, so that other searches get the thread.
 const TIME_MAX: Duration = Duration::from_millis(20);
 /// The bytes after which a page ends. One actor may come on top.
 const BYTES_MAX: usize = 512 << 10;
 /// Records that are read at once. No entry is applied meanwhile.
-const ROWS_AT_ONCE: usize = 64;
+pub(super) const ROWS_AT_ONCE: usize = 64;
 
 pub(super) struct Walk<'a> {
     context: &'a Context,
@@ -36,6 +38,8 @@ pub(super) struct Walk<'a> {
     filter: Filter,
     page: Page<Value>,
     bytes: usize,
+    /// That of the last state that was read.
+    version: Option<Version>,
     /// `None` before the first record.
     until: Option<Instant>,
     pace: Pace<'a>,
@@ -54,6 +58,7 @@ impl<'a> Walk<'a> {
             filter: Filter::of(&request.query)?,
             page: Page::default(),
             bytes: 0,
+            version: None,
             until: None,
             pace: Pace::new(&context.reader),
         })
@@ -105,7 +110,7 @@ impl<'a> Walk<'a> {
         Ok(None)
     }
 
-    fn origins(&self) -> io::Result<Vec<RegionId>> {
+    pub(super) fn origins(&self) -> io::Result<Vec<RegionId>> {
         let (all, mut origins) = (Prefix::of_kind(RecordKind::Actor), Vec::new());
         loop {
             let after = origins
@@ -149,6 +154,33 @@ impl<'a> Walk<'a> {
         now >= *self.until.get_or_insert(now + TIME_MAX)
             || self.bytes >= BYTES_MAX
             || self.page.listed() >= self.request.query.limit.unwrap_or(limits::LIST_MAX)
+    }
+
+    /// Reads one actor for a feed, apart from any page.
+    pub(super) fn look_at_one(&mut self, id: ActorId, record: ActorRecord) -> io::Result<Look<Found<Value>>> {
+        let prefix = &self.request.query.key_prefix;
+        if !prefix.is_empty() && !record.key.escaped().starts_with(prefix) {
+            return Ok(Look::Foreign);
+        }
+        (self.page.searched, self.bytes, self.version) = (0, 0, None);
+        self.look_at(id, record)?;
+        let Some(actor) = self.page.actors.pop().or_else(|| self.page.unreadable.pop()) else {
+            return Ok(if self.page.searched == 0 {
+                Look::Foreign
+            } else {
+                Look::Unmatched
+            });
+        };
+        let version = match self.version {
+            Some(version) => version,
+            None => states::read_head(&Provisional::new(self.context.reader.clone()), id)?
+                .map_or(Version(0), |head| head.version),
+        };
+        Ok(Look::Shown {
+            version: version.0,
+            actor,
+            bytes: self.bytes as u32,
+        })
     }
 
     fn look_at(&mut self, id: ActorId, record: ActorRecord) -> io::Result<()> {
@@ -208,10 +240,12 @@ impl<'a> Walk<'a> {
         };
         let Contents {
             state,
+            version,
             has_markers,
             runs,
             selected,
         } = reader.read()?;
+        self.version = version;
         let state = Item::of_state(&state, has_markers)?;
         self.filter.note_fits(state, &mut self.page.fits)?;
         if !self.filter.matches(state)? {

@@ -83,7 +83,7 @@ impl Shard {
 
     /// Answers a look.
     pub(super) fn look_at(&mut self, target: &Target, op: &CallOp, call: PendingCall) -> std::io::Result<()> {
-        if let CallOp::Find { namespace, .. } = op {
+        if let CallOp::Find { namespace, .. } | CallOp::Changes { namespace, .. } = op {
             self.confirm_search(namespace, call);
             return Ok(());
         }
@@ -231,6 +231,9 @@ impl Shard {
     fn confirm_search(&mut self, namespace: &str, call: PendingCall) {
         let empty = self.reply_of(ActorId::default(), &call, Vec::new());
         let result = crate::find::refusal(&self.serving(), namespace).map_or(Ok(empty), Err);
+        if clinch_types::planted!("follow-unconfirmed") {
+            return call.reply.send(result);
+        }
         self.answer_after(0, call, result);
     }
 

@@ -255,6 +255,7 @@ impl Engine {
             proposer: Arc::new(ProposerConfig::default()),
             expose_errors: inner.expose_errors,
             reader: inner.group.reader(),
+            log: clinch_storage::LogReader::default(),
             registry,
             caller: Arc::new(self.clone()),
             clock: inner.clock.clone(),

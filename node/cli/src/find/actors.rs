@@ -3,6 +3,7 @@
 use clinch_types::find::{Found, Query};
 use serde_json::{Value, json};
 
+use super::follow::Follow;
 use super::{Row, Search, Selected, cell};
 use crate::exit::{Failure, Outcome};
 
@@ -13,6 +14,7 @@ use crate::exit::{Failure, Outcome};
     A path is like customer.city, items.0 or items.*.price; a single dot is the whole state.\n\n\
     Examples:\n  clinch actors find order --where status=open --where 'total>100' --fields total\n  \
     clinch actors find order --key-prefix acme/ --count\n  \
+    clinch actors find order --fields . --follow --cursor-file orders.cursor\n  \
     clinch actors find tenant --sql 'SELECT balance FROM credits WHERE balance < ?' --args '[10]'"
 )]
 pub(crate) struct Args {
@@ -27,6 +29,8 @@ pub(crate) struct Args {
     /// Values for the parameters of the SELECT, as a JSON array
     #[arg(long = "args", value_name = "JSON", requires = "sql")]
     arguments: Option<String>,
+    #[command(flatten)]
+    feed: Follow,
     #[command(flatten)]
     search: Search,
 }
@@ -43,6 +47,9 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         })?,
         ..args.search.query()
     };
+    if args.feed.follow {
+        return args.feed.run(&args.search, query).await;
+    }
     let head = Vec::from_iter(
         ["KEY", "ID"]
             .into_iter()

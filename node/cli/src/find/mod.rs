@@ -3,6 +3,7 @@
 //! Invariant: stdout has only matches. If an actor could not be read, the command names it on stderr and fails at its end.
 
 pub(crate) mod actors;
+mod follow;
 mod retry;
 mod runs;
 pub(crate) mod workflows;

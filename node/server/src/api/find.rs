@@ -23,19 +23,28 @@ pub(super) async fn page(node: &NodeBackend, request: &RouteRequest) -> Result<F
     gather(node, request).await.map_err(CallError::into_actor_error)
 }
 
+/// A TypeScript type hides an example with its name.
+pub(super) async fn name_type(
+    node: &NodeBackend,
+    namespace: &str,
+    query: &mut Query,
+) -> Result<(), CallError> {
+    if let Some(name) = &mut query.name
+        && node.registry.get(name).is_some()
+        && node.runners.may_host(Some(name.as_str()))
+        && node.runners.hosted_names(namespace).await?.contains(name)
+    {
+        *name = hosted::stored_name(name);
+    }
+    Ok(())
+}
+
 async fn gather(node: &NodeBackend, request: &RouteRequest) -> Result<FoundPage, CallError> {
     let (namespace, mut cursor) = (request.namespace()?, request.parameter("cursor")?);
     let mut query: Query = request.json()?;
     query.parse()?;
     node.until_formed(PAGE_TIMEOUT).await?;
-    // A TypeScript type hides an example with its name.
-    if let Some(name) = &mut query.name
-        && node.registry.get(name).is_some()
-        && node.runners.may_host(Some(name.as_str()))
-        && node.runners.hosted_names(&namespace).await?.contains(name)
-    {
-        *name = hosted::stored_name(name);
-    }
+    name_type(node, &namespace, &mut query).await?;
     let (limit, until) = (query.limit.unwrap_or(LIMIT_DEFAULT), Instant::now() + TIME_MAX);
     let (mut page, mut bytes) = (Page::default(), 0);
     loop {

@@ -7,6 +7,7 @@ pub(crate) mod auth;
 pub(crate) mod backup;
 pub(crate) mod copies;
 mod find;
+pub(crate) mod follow;
 mod images;
 mod import;
 mod inspector_tokens;
@@ -91,6 +92,8 @@ pub(crate) struct NodeBackend {
     pub(crate) certificate_ends: Mutex<BTreeMap<NodeId, CertificateEnds>>,
     /// The namespaces of actors that were called by id with a token for one namespace. They never change.
     pub(crate) namespaces: Recent<ActorId, Arc<str>>,
+    /// A permit for each request of a feed.
+    pub(crate) feeds: tokio::sync::Semaphore,
     pub(crate) rng: Arc<NodeRng>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: Metrics,

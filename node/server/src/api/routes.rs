@@ -8,7 +8,9 @@ use clinch_gateway::Route;
 use super::access::{admission, limits};
 use super::backup::setting;
 use super::copies::switch;
-use super::{NodeBackend, find, images, import, interrupt, overview, recovery, scoped, sends, verify};
+use super::{
+    NodeBackend, find, follow, images, import, interrupt, overview, recovery, scoped, sends, verify,
+};
 
 /// A row whose handler is an `async fn(&NodeBackend, &RouteRequest) -> Result<impl Serialize, ActorError>`.
 macro_rules! row {
@@ -28,6 +30,11 @@ pub(super) fn rows() -> Vec<Route> {
             Box::pin(find::page(node, request))
         })
         .parameters(&["namespace", "cursor"]),
+        Route::reading_any_namespace::<NodeBackend, _>("POST /actors/follow", |node, request| {
+            Box::pin(follow::page(node, request))
+        })
+        .parameters(&["namespace", "wait"])
+        .without_permit(),
         Route::for_runner::<NodeBackend, _>("GET /runners/admission", |node, request| {
             Box::pin(admission::show(node, request))
         })

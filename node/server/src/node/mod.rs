@@ -400,6 +400,7 @@ impl Node {
             access: dispatcher.access().clone(),
             certificate_ends: Mutex::default(),
             namespaces: Recent::new(NAMESPACES_MAX),
+            feeds: tokio::sync::Semaphore::new(crate::api::follow::FEEDS_MAX),
             rng,
             clock,
             metrics,

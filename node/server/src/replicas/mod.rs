@@ -233,6 +233,7 @@ impl LocalReplicas {
             proposer: self.config.proposer.clone(),
             expose_errors: self.config.expose_errors,
             reader: group.reader.clone(),
+            log: clinch_storage::LogReader::new(&self.parts.storage, group.id),
             registry: self.registry.clone(),
             caller: self.caller.clone(),
             clock: self.clock.clone(),

@@ -6,6 +6,7 @@ mod churn;
 mod connections;
 mod endings;
 mod find;
+mod follow;
 mod guarantees;
 mod kv_limit;
 mod loaded;

@@ -31,6 +31,8 @@ const STEP: usize = 16;
 static THREADS: Semaphore = Semaphore::const_new(8);
 /// The threads of this process that search. They are apart from those above, so that no call waits for a search.
 pub(super) static SEARCH_THREADS: Semaphore = Semaphore::const_new(2);
+/// The threads of this process that read logs for feeds. Those of a search pause beside writes.
+pub(super) static FEED_THREADS: Semaphore = Semaphore::const_new(2);
 
 /// What a group knows of its reads.
 #[derive(Debug, Default)]
