@@ -31,7 +31,7 @@ const fn bug(name: &'static str, what: &'static str) -> Bug {
 }
 
 /// All planted bugs.
-pub const BUGS: [Bug; 90] = [
+pub const BUGS: [Bug; 98] = [
     bug(
         "stale-read",
         "reads are answered without a lease or a round of the quorum",
@@ -212,6 +212,53 @@ pub const BUGS: [Bug; 90] = [
             "the records of answers do not go to the new shard of a split",
         )
     },
+    Bug {
+        faults: &[Fault::SmallLimits],
+        ..bug(
+            "gap-without-walk",
+            "a feed goes on at the end of a log that lacks its position",
+        )
+    },
+    Bug {
+        faults: &[Fault::Split],
+        ..bug(
+            "split-drops-ids",
+            "a feed skips what the old shard of a split has logged for the slots that leave",
+        )
+    },
+    Bug {
+        faults: &[Fault::Split],
+        ..bug(
+            "split-deletes-clear",
+            "a feed takes the deletions after a split for destructions",
+        )
+    },
+    Bug {
+        faults: &[Fault::RegionCut],
+        ..bug(
+            "old-region-stays",
+            "a feed does not clear the places of a region that its namespace has left",
+        )
+    },
+    Bug {
+        faults: &[Fault::SmallLimits],
+        ..bug("walk-without-clear", "the walk of a feed only adds actors")
+    },
+    Bug {
+        faults: &[Fault::SmallLimits],
+        ..bug(
+            "reader-pins-log",
+            "the log is kept for a reader without end, also when it is full",
+        )
+    },
+    bug(
+        "seen-is-after",
+        "a cursor remembers only the entries that were delivered, not those that a read has shown",
+    ),
+    bug(
+        "follow-unconfirmed",
+        "an owner serves a feed without a lease or a round of the quorum",
+    ),
     Bug {
         faults: &[Fault::Join, Fault::Remove],
         ..bug(

@@ -14,6 +14,7 @@ pub mod cli;
 mod clients;
 mod ending;
 mod faults;
+mod feeds;
 mod fired;
 mod laws;
 mod limits;

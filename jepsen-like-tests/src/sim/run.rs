@@ -27,6 +27,7 @@ use super::clients::stalls::{Stall, Stalls};
 use super::clients::websockets::SocketClients;
 use super::clients::{Crew, Manner};
 use super::faults::{Fault, Plan};
+use super::feeds::Feeds;
 use super::laws::at_rest::{LOOK_EVERY, last_calls, no_call_is_forgotten, replicas_agree, replicas_catch_up};
 use super::laws::changes::changes_end;
 use super::laws::groups::Groups;
@@ -147,6 +148,7 @@ fn run_here(options: &Options) -> anyhow::Result<Summary> {
     if has_cuts && options.bug.is_none() && (options.seed / 4).is_multiple_of(4) {
         broken.extend(super::partitions::broken(options.seed));
     }
+    broken.extend(super::feeds::broken(options));
     broken.extend(panics.lock().drain(..).map(|text| Broken {
         law: "no panic".into(),
         text,
@@ -379,10 +381,10 @@ fn live(
         sim.step_watched(|machine| places.running(node_of(&machines, machine)));
         places.running(None);
     };
-    let until = sim.now() + options.time;
-    let (mut look_at, mut listeners) = (sim.now(), Listeners::default());
+    let (until, mut look_at, mut listeners) = (sim.now() + options.time, sim.now(), Listeners::default());
     let (mut groups, mut crowd) = (Groups::default(), Crowd::default());
     let mut orders = Orders::new(crew.shop.clone());
+    let mut feeds = Feeds::new(options, callers.copies.namespace());
     while sim.now() < until {
         nemesis.tick(sim);
         step(sim);
@@ -399,6 +401,7 @@ fn live(
             if !has_idle_owners {
                 let copied = callers.copies.namespace();
                 crowd.tend(sim, copied);
+                feeds.tend(sim);
                 orders.tend(sim);
                 stalls.tend(sim);
                 sends.tend(sim, crew);
@@ -409,10 +412,7 @@ fn live(
             }
         }
     }
-    crew.calls.recorder.mark("everything is healed");
-    crew.stop.store(true, Ordering::Relaxed);
-    nemesis.heal(sim);
-    nemesis.keep_one_disk_faulty(sim, step, broken);
+    heal(sim, &mut nemesis, crew, step, broken);
     let waiting = || *crew.working.lock() + visitors.left() + callers.left();
     let recovered = recover(sim, &mut nemesis, crew, step, waiting).map_err(|law| broken.push(law));
     let recovery_ms = u64::try_from(recovered.unwrap_or(RECOVERY_MAX).as_millis())?;
@@ -424,6 +424,7 @@ fn live(
     shop.iter()
         .try_for_each(|shop| shop.close(sim, &mut nemesis, broken))?;
     changes_end(sim, grows, &mut nemesis, broken);
+    feeds.compare(sim, broken)?;
     last_calls(sim, crew, broken)?;
     orders.end(sim, &mut nemesis, broken)?;
     nemesis.fired.add("naive-sale", stalls.end(sim, broken)?);
@@ -439,6 +440,7 @@ fn live(
     replicas_agree(sim, broken);
     broken.append(&mut nemesis.broken);
     callers.copies.promote(sim, broken)?;
+    feeds.compare(sim, broken)?;
     nemesis.fired.add(Fault::Restore.name(), restored);
     let mut fired = nemesis.fired(sim);
     if let Some(backups) = backups.filter(|_| broken.is_empty()) {
@@ -447,6 +449,20 @@ fn live(
     }
     callers.copies.switch(sim, broken);
     Ok((recovery_ms, fired))
+}
+
+/// Ends the faults, and tells the clients to stop.
+fn heal(
+    sim: &mut Simulation,
+    nemesis: &mut Nemesis,
+    crew: &Crew,
+    step: impl Fn(&mut Simulation),
+    broken: &mut Vec<Broken>,
+) {
+    crew.calls.recorder.mark("everything is healed");
+    crew.stop.store(true, Ordering::Relaxed);
+    nemesis.heal(sim);
+    nemesis.keep_one_disk_faulty(sim, step, broken);
 }
 
 /// The liveness phase. Returns the time until every node is ready and no client waits for a response.
