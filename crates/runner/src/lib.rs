@@ -47,9 +47,9 @@ pub use calls::{ActorCalls, EndedCall, FailedCall, ON_QUEUE_SEND, ON_REQUEST, Re
 pub use clinch_actor::trace::Source;
 pub use directory::{RunnerInfo, RunnerStatus};
 pub use eviction::Eviction;
-pub use inspect::StoredActor;
 pub use inspect::file::DatabaseFile;
 pub use inspect::retry::RetryPlan;
+pub use inspect::{READER, StoredActor};
 pub use pools::plain::{Plain, PlainRunners};
 pub use pools::unknown::UnknownPools;
 pub use pools::{Pool, Pools, Serverless, check_pool_name};

@@ -76,7 +76,7 @@ impl InNamespace {
 }
 
 /// Reads a key as commands print it: the form of [`Key::parse`], with the escapes of [`visible`].
-fn printed_key(text: &str) -> Option<Key> {
+pub(crate) fn printed_key(text: &str) -> Option<Key> {
     let (mut plain, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once('\\') {
         let (escaped, len) = match after.chars().next()? {

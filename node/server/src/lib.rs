@@ -54,7 +54,7 @@ pub mod internal {
         pub use clinch_shard::images::Reply;
 
         pub use crate::images::{
-            Owners, Request, export, file, import, malformed, namespace, replace, scratch, session,
+            Owners, Request, export, file, import, malformed, namespace, past, replace, scratch, session,
         };
     }
 }

@@ -22,6 +22,7 @@ fn every_command_has_help_with_an_example() {
         &["actors", "ls"],
         &["actors", "get"],
         &["actors", "find"],
+        &["actors", "history"],
         &["workflows", "ls"],
         &["workflows", "cancel"],
         &["workflows", "retry"],

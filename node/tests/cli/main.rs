@@ -38,6 +38,8 @@ mod cli_new;
 #[cfg(feature = "otlp")]
 mod cli_otlp;
 mod cli_outcomes;
+#[cfg(feature = "sql")]
+mod cli_past;
 mod cli_probes;
 mod cli_quorum;
 mod cli_reference;

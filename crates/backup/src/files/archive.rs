@@ -300,6 +300,22 @@ impl<'a> Archive<'a> {
         shards
     }
 
+    /// The [writes](crate::rows) of one shard, after so many of its files.
+    pub fn writes_after(
+        self,
+        cut: &'a Manifest,
+        shard: clinch_types::ShardId,
+        mut skipped: usize,
+    ) -> impl Stream<Item = Writes> + 'a {
+        let mut names = Vec::new();
+        for run in cut.runs_of(shard) {
+            names.extend((1..=run.files).skip(skipped).map(|file| run.name(shard, file)));
+            skipped = skipped.saturating_sub(run.files as usize);
+        }
+        let files = self.read(&cut.cluster, names.into_iter(), AHEAD);
+        files.map(|(_, file)| file.map(|(writes, _)| writes))
+    }
+
     /// All [writes](crate::rows) of each shard of a cut, in memory.
     ///
     /// # Errors

@@ -109,6 +109,28 @@ impl Manifest {
         self.shards.len()
     }
 
+    /// Each shard with its last record.
+    pub fn last_records(&self) -> Vec<(ShardId, &[u8])> {
+        let shards = self.shards.iter();
+        shards
+            .map(|files| (files.shard, &files.last_record[..]))
+            .collect()
+    }
+
+    pub(crate) fn runs_of(&self, shard: ShardId) -> &[Run] {
+        let found = self.shards.iter().find(|files| files.shard == shard);
+        found.map_or(&[][..], |files| &files.runs[..])
+    }
+
+    /// The number of a shard's files in an earlier cut, if they are its first ones in this cut.
+    pub fn continues(&self, earlier: &Self, shard: ShardId) -> Option<usize> {
+        let (old, new) = (earlier.runs_of(shard), self.runs_of(shard));
+        let (last, before) = old.split_last()?;
+        let same = new.strip_prefix(before)?.first()?;
+        (same.id == last.id && same.files >= last.files)
+            .then(|| old.iter().map(|run| run.files as usize).sum())
+    }
+
     /// The bytes of the files that a restore of this cut reads.
     pub fn bytes(&self) -> u64 {
         self.runs().fold(0, |sum, (_, run)| sum.saturating_add(run.bytes))
@@ -242,6 +264,23 @@ mod tests {
             assert!(Manifest::decode(&flipped).is_err(), "byte {at}");
             assert!(Manifest::decode(&file[..at]).is_err(), "{at} bytes");
         }
+    }
+
+    #[test]
+    fn a_manifest_continues_an_earlier_one_only_with_all_its_files() {
+        let (first, mut longer) = (manifest("ab"), manifest("ab"));
+        longer.shards[0].runs[0].files = 5;
+        longer.shards[0].runs.extend(manifest("cd").shards.remove(0).runs);
+        let shared = |cut: &Manifest, earlier: &Manifest| cut.continues(earlier, ShardId(3));
+        assert_eq!(
+            [shared(&longer, &first), shared(&longer, &longer)],
+            [Some(2), Some(7)]
+        );
+        assert_eq!(
+            [shared(&first, &longer), shared(&manifest("cd"), &first)],
+            [None, None]
+        );
+        assert_eq!(longer.continues(&first, ShardId(4)), None);
     }
 
     #[test]

@@ -23,7 +23,7 @@ use serde::Serialize;
 
 pub use self::client::StoredActor;
 use self::schedules::Schedules;
-pub(crate) use self::search::READER;
+pub use self::search::READER;
 use self::workflow::{History, Run};
 use crate::storage::{self, PIECE_BYTES, Snapshot};
 use crate::{protocol, sql};

@@ -12,7 +12,8 @@ use super::workflow::{self, History};
 use crate::sql;
 use crate::storage::{OLD_STATE, Record};
 
-pub(crate) const READER: HostedReader = HostedReader { state, run, pages };
+/// A registry needs it among its data for a search of TypeScript actors.
+pub const READER: HostedReader = HostedReader { state, run, pages };
 
 fn state(record: &[u8], kv: Arc<dyn StoredKv>) -> Result<Option<(Vec<u8>, bool)>, Error> {
     let record: Record = ciborium::from_reader(record).map_err(Error::internal)?;

@@ -13,13 +13,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_actor::database::{select, unpack};
 use clinch_actor::stored::{HostedReader, Selected, StoredKv, StoredPages, Surroundings, stored_runs};
-use clinch_actor::{Error, KvEntry};
+use clinch_actor::{Error, KvEntry, Registry};
 use clinch_types::find::{Run, RunFilter};
 use clinch_types::{ActorId, Version, hosted};
 use tokio::time::Instant;
 
 use super::filter::Filter;
 use super::item::{Item, Malformed};
+use super::past::AtCut;
 use crate::durable::pages;
 use crate::store::keys::{self, KV_PREFIX};
 use crate::store::records::Prefix;
@@ -76,8 +77,36 @@ impl From<Malformed> for Unread {
     }
 }
 
+/// Where an actor is read.
+pub(super) enum Source<'a> {
+    Shard(&'a Context),
+    /// Its records in a backup, which nothing changes.
+    Cut(&'a AtCut, Arc<Provisional>),
+}
+
+impl Source<'_> {
+    fn registry(&self) -> &Registry {
+        match self {
+            Self::Shard(context) => &context.registry,
+            Self::Cut(cut, _) => &cut.registry,
+        }
+    }
+
+    fn surroundings(&self, kv: Entries) -> Surroundings {
+        let (now, rng) = match self {
+            Self::Shard(context) => (context.clock.wall(), context.rng.clone()),
+            Self::Cut(cut, _) => (cut.time, cut.rng.clone()),
+        };
+        Surroundings {
+            now,
+            random: Box::new(move || rng.u128()),
+            goes_on: Box::new(move || kv.goes_on()),
+        }
+    }
+}
+
 pub(super) struct Reader<'a> {
-    pub(super) context: &'a Context,
+    pub(super) source: Source<'a>,
     pub(super) id: ActorId,
     pub(super) stored_name: &'a str,
     pub(super) filter: &'a Filter,
@@ -85,12 +114,26 @@ pub(super) struct Reader<'a> {
 }
 
 impl Reader<'_> {
+    fn of_any(&self, kv: &Entries) -> Result<Contents, Unread> {
+        match hosted::is_hosted(self.stored_name) {
+            true => self.of_hosted(kv),
+            false => self.of_rust(kv),
+        }
+    }
+
     pub(super) fn read(&self) -> Result<Contents, Unread> {
         let has_sql = self.filter.with_sql.is_some();
         if !self.filter.needs_state() && self.wanted_runs.is_none() && !has_sql {
             return Ok(Contents::default());
         }
-        let (store, id, deadline) = (&self.context.reader, self.id, Instant::now() + TIME_MAX);
+        let (id, deadline) = (self.id, Instant::now() + TIME_MAX);
+        let store = match &self.source {
+            Source::Shard(context) => &context.reader,
+            Source::Cut(_, records) => {
+                let store = records.clone();
+                return self.of_any(&Entries { store, id, deadline });
+            }
+        };
         let entries = |view: Provisional| Entries {
             store: Arc::new(view),
             id,
@@ -111,11 +154,7 @@ impl Reader<'_> {
         let moment = Arc::new(store.moment(move |key| key.get(1..KV_PREFIX) == Some(&id.as_bytes()[..])));
         let kv = entries(Provisional::at(store.clone(), moment.clone()));
         loop {
-            let contents = if hosted::is_hosted(self.stored_name) {
-                self.of_hosted(&kv)
-            } else {
-                self.of_rust(&kv)
-            };
+            let contents = self.of_any(&kv);
             if moment.is_exact()? {
                 return contents;
             }
@@ -142,14 +181,14 @@ impl Reader<'_> {
             (contents.state, contents.version) = self.state(&kv.store)?;
         }
         if let Some(wanted) = self.wanted_runs {
-            let actor_type = self.context.registry.get(self.stored_name);
+            let actor_type = self.source.registry().get(self.stored_name);
             contents.runs = stored_runs(kv, actor_type.map(Arc::as_ref), wanted)?;
         }
         self.with_rows(contents, kv, || kv.pages())
     }
 
     fn of_hosted(&self, kv: &Entries) -> Result<Contents, Unread> {
-        let reader = self.context.registry.data_of(TypeId::of::<HostedReader>());
+        let reader = self.source.registry().data_of(TypeId::of::<HostedReader>());
         let reader = reader
             .and_then(|reader| reader.downcast::<HostedReader>().ok())
             .ok_or_else(|| Unread::Actor("its node cannot read TypeScript actors".into()))?;
@@ -182,12 +221,7 @@ impl Reader<'_> {
         };
         let state = Item::of_state(&contents.state, contents.has_markers)?;
         if self.filter.matches(state)? && (self.wanted_runs.is_none() || !contents.runs.is_empty()) {
-            let (rng, kv) = (self.context.rng.clone(), kv.clone());
-            let around = Surroundings {
-                now: self.context.clock.wall(),
-                random: Box::new(move || rng.u128()),
-                goes_on: Box::new(move || kv.goes_on()),
-            };
+            let around = self.source.surroundings(kv.clone());
             contents.selected = Some(select(query, pages()?, around)?);
         }
         Ok(contents)

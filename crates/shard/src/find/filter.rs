@@ -5,13 +5,14 @@
 use std::cmp::Ordering;
 
 use ciborium::Value;
+use clinch_actor::stored::Selected;
 use clinch_types::ActorError;
 use clinch_types::find::{Condition, Fit, Found, Operator, Path, Query, SHOWN_MAX, Segment};
 
 use super::item::{Item, Malformed, Shape};
 
 /// Levels of a value that is shown. Readers of JSON refuse much deeper ones.
-const LEVELS_MAX: usize = 64;
+pub(super) const LEVELS_MAX: usize = 64;
 /// Up to here, a float has every integer.
 const EXACT_MAX: f64 = (1u64 << f64::MANTISSA_DIGITS) as f64;
 
@@ -56,6 +57,26 @@ impl Filter {
             }
         }
         Ok(true)
+    }
+
+    /// Whether an actor matches. If so, adds its rows and fields.
+    pub(super) fn fill(
+        &self,
+        state: Item<'_>,
+        selected: Option<Selected>,
+        found: &mut Found<Value>,
+        fits: &mut Vec<Fit>,
+    ) -> Result<bool, Malformed> {
+        self.note_fits(state, fits)?;
+        if !self.matches(state)? {
+            return Ok(false);
+        }
+        match selected {
+            Some(selected) if selected.rows.is_empty() => return Ok(false),
+            Some(selected) => super::rows::show(selected, found),
+            None => {}
+        }
+        self.show(state, found).map(|()| true)
     }
 
     /// Raises the fit of each term that no earlier state could be compared with.
@@ -233,7 +254,7 @@ fn compare(stored: &Shape<'_>, condition: &Condition) -> Option<Ordering> {
 }
 
 /// The value in the types that JSON has. `None` if it has more levels.
-fn shown(item: Item<'_>, levels: usize) -> Option<Value> {
+pub(super) fn shown(item: Item<'_>, levels: usize) -> Option<Value> {
     let levels = levels.checked_sub(1)?;
     Some(match item.shape().ok()? {
         Shape::Null => Value::Null,

@@ -7,7 +7,8 @@
 //! - `walk`, `pace`: the actors of a page, in the order of the search, and its pauses;
 //! - `actor`: the state, the runs and the rows of one actor, at one moment;
 //! - `item`, `filter`: values in CBOR, and the conditions on them;
-//! - `rows`: the values of SQL.
+//! - `rows`: the values of SQL;
+//! - `past`: the same search in a cut of a backup.
 //!
 //! Not here: the messages (`clinch-types`), the order of the shards (`clinch-client`).
 
@@ -16,6 +17,7 @@ mod feed;
 mod filter;
 mod item;
 mod pace;
+pub(crate) mod past;
 mod rows;
 mod walk;
 

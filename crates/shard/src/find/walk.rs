@@ -3,7 +3,6 @@
 //! Invariant: a page covers only slots that the shard still has after the last read, and always advances the position.
 //! An id begins with the region in which its actor was created, its *origin*. So a slot has one range of records for each origin.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
 use std::time::Duration;
@@ -14,7 +13,7 @@ use clinch_types::find::{Found, Page, Request};
 use clinch_types::{ActorError, ActorId, RegionId, Slot, Version, codec, hosted, limits};
 use tokio::time::Instant;
 
-use super::actor::{Contents, Reader, Unread};
+use super::actor::{Contents, Reader, Source, Unread};
 use super::filter::Filter;
 use super::item::Item;
 use super::pace::Pace;
@@ -197,18 +196,7 @@ impl<'a> Walk<'a> {
         if !key.starts_with(&query.key_prefix) {
             return Ok(());
         }
-        let mut found = Found {
-            actor_id: id,
-            namespace: record.namespace,
-            name: name.to_owned(),
-            key,
-            fields: BTreeMap::new(),
-            too_large: Vec::new(),
-            columns: Vec::new(),
-            rows: Vec::new(),
-            workflows: Vec::new(),
-            error: None,
-        };
+        let mut found = Found::new(id, record.namespace, name.to_owned(), key);
         let list = match self.fill(&mut found, &record.name) {
             Ok(0) | Err(Unread::Gone) => return Ok(()),
             Ok(matches) => {
@@ -232,7 +220,7 @@ impl<'a> Walk<'a> {
     /// Adds what the query asks for. Returns the number of matches.
     fn fill(&mut self, found: &mut Found<Value>, stored_name: &str) -> Result<usize, Unread> {
         let reader = Reader {
-            context: self.context,
+            source: Source::Shard(self.context),
             id: found.actor_id,
             stored_name,
             filter: &self.filter,
@@ -247,16 +235,9 @@ impl<'a> Walk<'a> {
         } = reader.read()?;
         self.version = version;
         let state = Item::of_state(&state, has_markers)?;
-        self.filter.note_fits(state, &mut self.page.fits)?;
-        if !self.filter.matches(state)? {
+        if !self.filter.fill(state, selected, found, &mut self.page.fits)? {
             return Ok(0);
         }
-        match selected {
-            Some(selected) if selected.rows.is_empty() => return Ok(0),
-            Some(selected) => super::rows::show(selected, found),
-            None => {}
-        }
-        self.filter.show(state, found)?;
         found.workflows = runs;
         Ok(reader.wanted_runs.map_or(1, |_| found.workflows.len()))
     }

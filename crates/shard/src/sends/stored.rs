@@ -120,6 +120,11 @@ impl StoredSend {
         matches!(&self.record.op, CallOp::Action { name, .. } if name == SEND_FAILED)
     }
 
+    /// Whether it is neither such a call, nor stands for other work that has failed.
+    pub(crate) fn is_sent_by_actor(&self) -> bool {
+        !self.is_notice() && self.mark.0 != Some(Mark::Schedule)
+    }
+
     /// Whether it may share a call with other sends. A send to a TypeScript actor needs commits of its own before it runs.
     pub(super) fn may_be_batched(&self) -> bool {
         let action = match &self.record.op {

@@ -35,9 +35,46 @@ fn half_open(start: Bound<&[u8]>, end: Bound<&[u8]>) -> std::ops::Range<Vec<u8>>
     start..end
 }
 
+/// The records of one actor that are in no store.
+pub(crate) trait Records: Send + Sync {
+    fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>>;
+
+    /// The first pairs of a range within one kind of record.
+    fn scan(&self, range: std::ops::Range<Vec<u8>>, limit: usize) -> io::Result<Vec<(Bytes, Bytes)>>;
+}
+
+/// What lies below the pending writes.
+enum Base {
+    Store(GroupReader),
+    Apart(Box<dyn Records>),
+}
+
+impl Base {
+    fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        match self {
+            Self::Store(reader) => reader.get(key),
+            Self::Apart(records) => records.get(key),
+        }
+    }
+
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+        reverse: bool,
+    ) -> io::Result<Vec<(Bytes, Bytes)>> {
+        match self {
+            Self::Store(reader) => reader.scan(start, end, limit, reverse),
+            Self::Apart(_) if reverse => Err(io::ErrorKind::Unsupported.into()),
+            Self::Apart(records) => records.scan(half_open(start, end), limit),
+        }
+    }
+}
+
 /// Pending writes on top of the applied store. Shared between the shard's task and the tasks of its turns.
 pub(crate) struct Provisional {
-    reader: GroupReader,
+    reader: Base,
     /// Slots whose stored records are not shown.
     hidden: SlotSet,
     /// Whether the copies of records of another region are shown instead of the records.
@@ -54,6 +91,15 @@ impl Provisional {
 
     /// A view without the stored records of actors in these slots.
     pub(crate) fn hiding(reader: GroupReader, hidden: SlotSet) -> Self {
+        Self::over(Base::Store(reader), hidden)
+    }
+
+    /// A view of one actor in a backup.
+    pub(crate) fn apart(records: impl Records + 'static) -> Self {
+        Self::over(Base::Apart(Box::new(records)), SlotSet::default())
+    }
+
+    fn over(reader: Base, hidden: SlotSet) -> Self {
         Self {
             reader,
             hidden,

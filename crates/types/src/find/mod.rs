@@ -261,6 +261,24 @@ pub struct Found<V> {
     pub error: Option<String>,
 }
 
+impl<V> Found<V> {
+    /// An actor of which nothing is shown yet.
+    pub fn new(actor_id: ActorId, namespace: String, name: String, key: String) -> Self {
+        Self {
+            actor_id,
+            namespace,
+            name,
+            key,
+            fields: BTreeMap::new(),
+            too_large: Vec::new(),
+            columns: Vec::new(),
+            rows: Vec::new(),
+            workflows: Vec::new(),
+            error: None,
+        }
+    }
+}
+
 /// The latest run of a workflow. Times are Unix milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Run {

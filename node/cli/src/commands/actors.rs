@@ -48,6 +48,7 @@ enum ActorsCommand {
         common: Common,
     },
     Find(crate::find::actors::Args),
+    History(crate::find::history::Args),
     /// Show one actor
     #[command(after_help = "Example:\n  clinch actors get room europe lobby")]
     Get {
@@ -160,7 +161,8 @@ pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
             namespace,
             common,
         } => ls(common, namespace, name, region.as_deref(), *limit).await,
-        ActorsCommand::Find(args) => crate::find::actors::run(args).await,
+        ActorsCommand::Find(args) => Box::pin(crate::find::actors::run(args, registry)).await,
+        ActorsCommand::History(args) => Box::pin(crate::find::history::run(args)).await,
         ActorsCommand::Get { actor, common } => get(common, actor).await,
         ActorsCommand::Call {
             name,

@@ -1,6 +1,7 @@
 //! `clinch actors find`.
 
-use clinch_types::find::{Found, Query};
+use clinch_actor::Registry;
+use clinch_types::find::{Argument, Found, Query};
 use serde_json::{Value, json};
 
 use super::follow::Follow;
@@ -33,18 +34,25 @@ pub(crate) struct Args {
     feed: Follow,
     #[command(flatten)]
     search: Search,
+    #[command(flatten)]
+    backup: super::past::InBackup,
 }
 
-pub(crate) async fn run(args: &Args) -> Outcome {
+/// The value of `--args`.
+pub(super) fn arguments(json: Option<&str>) -> Outcome<Vec<Argument>> {
+    serde_json::from_str(json.unwrap_or("[]")).map_err(|error| {
+        Failure::usage(format!(
+            "--args needs a JSON array, such as '[10, \"a\"]': {error}"
+        ))
+    })
+}
+
+pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
     let query = Query {
         name: Some(args.name.clone()),
         fields: args.fields.clone(),
         sql: args.sql.clone(),
-        args: serde_json::from_str(args.arguments.as_deref().unwrap_or("[]")).map_err(|error| {
-            Failure::usage(format!(
-                "--args needs a JSON array, such as '[10, \"a\"]': {error}"
-            ))
-        })?,
+        args: arguments(args.arguments.as_deref())?,
         ..args.search.query()
     };
     if args.feed.follow {
@@ -55,12 +63,16 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             .into_iter()
             .chain(args.fields.iter().map(String::as_str)),
     );
-    args.search
-        .run(query, &head, |actor| vec![row(&actor, &args.fields)])
-        .await
+    let rows_of = |actor: Found<Value>| vec![row(&actor, &args.fields)];
+    let Some(mut cut) = Box::pin(args.backup.read(&args.search, &query, registry)).await? else {
+        return args.search.run(query, &head, rows_of).await;
+    };
+    let source = super::Searched::Cut(&mut cut);
+    args.search.show(source, query, &head, rows_of).await?;
+    args.backup.end(&cut, args.search.json)
 }
 
-fn value_cell(value: &Value) -> String {
+pub(super) fn value_cell(value: &Value) -> String {
     match value {
         Value::String(text) => cell(text),
         other => cell(&other.to_string()),

@@ -4,20 +4,23 @@
 
 pub(crate) mod actors;
 mod follow;
+pub(crate) mod history;
+mod past;
 mod retry;
 mod runs;
 pub(crate) mod workflows;
 
 use std::collections::BTreeMap;
 
-use clinch_client::percent_encode;
-use clinch_types::find::{Found, Query};
+use clinch_client::{HttpClient, percent_encode};
+use clinch_types::find::{Found, Page, Query};
 use clinch_types::limits;
 use clinch_types::text::visible;
 use http::Method;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
+use self::past::SearchedCut;
 use super::exit::{Failure, Outcome};
 use super::remote::Remote;
 use super::terminal::{grouped, print, say, table};
@@ -52,6 +55,13 @@ struct Search {
     json: bool,
     #[command(flatten)]
     remote: Remote,
+}
+
+/// What has the actors.
+enum Searched<'a> {
+    /// With the cursor of the next page.
+    Cluster(&'a HttpClient, Option<String>),
+    Cut(&'a mut SearchedCut),
 }
 
 /// A match, in both forms of output.
@@ -120,17 +130,38 @@ impl Search {
 
     async fn run(&self, query: Query, head: &[&str], rows_of: impl Fn(Found<Value>) -> Vec<Row>) -> Outcome {
         query.parse().map_err(|error| Failure::usage(error.message))?;
-        let (client, body, limit) = (
-            self.remote.client()?,
-            json!(query),
-            self.limit.unwrap_or(u64::MAX),
-        );
-        let (mut next, mut rows) = (Some(String::new()), Vec::new());
-        let mut fits = Vec::new();
+        let client = self.remote.client()?;
+        let cluster = Searched::Cluster(&client, Some(String::new()));
+        self.show(cluster, query, head, rows_of).await
+    }
+
+    async fn page(&self, source: &mut Searched<'_>, query: &Query) -> Outcome<Option<Page<Value>>> {
+        match source {
+            Searched::Cut(cut) => Ok(cut.past.page()?),
+            Searched::Cluster(client, next) => {
+                let Some(cursor) = next.take() else {
+                    return Ok(None);
+                };
+                let (path, body) = (self.path(&cursor), json!(query));
+                let FoundPage { page, cursor } = client.ask(Method::POST, &path, Some(&body)).await?.value;
+                *next = cursor;
+                Ok(Some(page))
+            }
+        }
+    }
+
+    async fn show(
+        &self,
+        mut source: Searched<'_>,
+        query: Query,
+        head: &[&str],
+        rows_of: impl Fn(Found<Value>) -> Vec<Row>,
+    ) -> Outcome {
+        let (limit, mut rows, mut fits) = (self.limit.unwrap_or(u64::MAX), Vec::new(), Vec::new());
         let (mut count, mut searched, mut unreadable) = (0, 0, 0);
-        while let Some(cursor) = next.filter(|_| count <= limit) {
-            let path = self.path(&cursor);
-            let FoundPage { page, cursor } = client.ask(Method::POST, &path, Some(&body)).await?.value;
+        while count <= limit
+            && let Some(page) = self.page(&mut source, &query).await?
+        {
             clinch_types::find::merge_fits(&mut fits, &page.fits);
             for (row, _) in page.actors.into_iter().flat_map(&rows_of).zip(count..limit) {
                 if self.json {
@@ -156,7 +187,7 @@ impl Search {
                     error.unwrap_or_default()
                 )));
             }
-            (next, count, searched) = (cursor, count + page.count, searched + page.searched);
+            (count, searched) = (count + page.count, searched + page.searched);
         }
         query
             .warnings(&fits)
@@ -168,7 +199,7 @@ impl Search {
             self.check_workflow(&query).await?;
         }
         if let Some(name) = query.name.filter(|_| searched == 0) {
-            self.check_type(&name).await?;
+            self.check_type(&source, &name).await?;
         }
         if self.count {
             print(&if self.json {
@@ -233,13 +264,17 @@ impl Search {
     }
 
     /// Tells a misspelt type from one without actors.
-    async fn check_type(&self, name: &str) -> Outcome {
+    async fn check_type(&self, source: &Searched<'_>, name: &str) -> Outcome {
         #[derive(serde::Deserialize)]
         struct Types {
             names: BTreeMap<String, IgnoredAny>,
         }
+        let client = match source {
+            Searched::Cluster(client, _) => client,
+            Searched::Cut(cut) => return cut.check_type(&self.namespace, name),
+        };
         let path = format!("/actors/names?namespace={}", percent_encode(&self.namespace));
-        let Types { names } = self.remote.client()?.get(&path).await?.value;
+        let Types { names } = client.get(&path).await?.value;
         if names.contains_key(name) {
             return Ok(());
         }

@@ -14,8 +14,8 @@ use crate::commands::status_notes::counted;
 use crate::exit::Outcome;
 use crate::remote::Common;
 use crate::terminal::{grouped, print, say};
-use clinch_server::internal::images::export;
 use clinch_server::internal::images::import::Image;
+use clinch_server::internal::images::{export, past};
 
 /// Write all data of an actor to a file, from the cluster or from a backup
 #[derive(Debug, clap::Args)]
@@ -47,10 +47,16 @@ pub(super) async fn from_backup(
     out: &mut (dyn Write + Send),
 ) -> Outcome {
     let source = Source::find(backup, at).await?;
-    let wanted = selection.in_backup(&source).await?;
     let cut = format!("cut {} of {}", source.cut.number, time::show(source.cut.at));
     say(&format!("reading {cut}, of cluster {:?}", source.cut.name));
-    let left_out = export::from_backup(Archive::new(&*source.target), &source.cut, &wanted, out).await;
+    let archive = Archive::new(&*source.target);
+    let left_out = match selection.tenant() {
+        Some(tenant) => Box::pin(past::export_tenant(archive, &source.cut, tenant, out)).await,
+        None => {
+            let wanted = selection.in_backup(&source).await?;
+            export::from_backup(archive, &source.cut, &wanted, out).await
+        }
+    };
     selection.accept(left_out.map_err(failure)?, &cut)
 }
 

@@ -114,7 +114,10 @@ impl How {
         fork_as: Option<Key>,
     ) -> Outcome {
         let import = Import::new(gateway, &self.shared, fork_as, self.replace)?;
-        let Some(Done { actors: done, undo }) = import.run(image, || Ok(())).await? else {
+        let Some(Done {
+            actors: done, undo, ..
+        }) = import.run(image, || Ok(())).await?
+        else {
             return Ok(());
         };
         print(&if self.shared.common.json {

@@ -99,8 +99,22 @@ pub(super) fn show(image: &Summary, senders: &[&Summary], lines: &mut Lines) -> 
 
 /// Drops the sends that the replaced actor has made after the image, and says for each whether it may still arrive.
 pub(super) async fn drop_undone(gateway: &Gateway, image: &Summary, replaced: &Summary) -> Outcome {
+    drop_sends(gateway, undone(image, replaced).collect()).await
+}
+
+/// The same for all sends of an actor that no image has.
+pub(super) async fn drop_all(gateway: &Gateway, actor: &Summary) -> Outcome {
+    let (source, mut sends) = (actor.identity.id, Vec::new());
+    for send in &actor.listed_sends {
+        let number = send.number;
+        sends.push((SendId { source, number }, send));
+    }
+    drop_sends(gateway, sends).await
+}
+
+async fn drop_sends(gateway: &Gateway, sends: Vec<(SendId, &ListedSend)>) -> Outcome {
     // Newest first: sends are delivered in order, so dropping an earlier one would release the next.
-    for (id, send) in Vec::from_iter(undone(image, replaced)).into_iter().rev() {
+    for (id, send) in sends.into_iter().rev() {
         let path = format!("/cluster/sends/drop?id={id}&status={}", status(send));
         let page = gateway.client.ask::<SendsPage>(Method::POST, &path, None).await?;
         let fate = if page.sends.is_empty() {

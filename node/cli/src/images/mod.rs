@@ -15,6 +15,7 @@ mod review;
 pub(crate) mod selection;
 #[cfg(feature = "sql")]
 pub(crate) mod sql;
+mod tenant;
 pub(crate) mod undo;
 
 use std::path::Path;

@@ -12,7 +12,7 @@ use clinch_types::{ActorError, ActorId, Key, code, group};
 
 use super::review::PendingWork;
 use super::undo::{self, Journal, UndoTo};
-use super::{Gateway, NewFile, failure, left};
+use super::{Gateway, NewFile, failure, left, tenant};
 use crate::exit::Outcome;
 use crate::remote::Common;
 use crate::terminal::{print, say, table};
@@ -44,11 +44,14 @@ pub(super) struct Import<'a> {
     pub(super) undo_path: Option<PathBuf>,
     /// Whether the commands of the undo go to standard output.
     pub(super) prints_undo: bool,
+    /// Actors that are destroyed first. That needs an undo.
+    pub(super) newer: Vec<(Name, ActorId)>,
 }
 
 #[derive(Default)]
 pub(super) struct Done {
     pub(super) actors: Vec<(Name, ActorId)>,
+    pub(super) destroyed: Vec<(Name, ActorId)>,
     pub(super) undo: Vec<String>,
 }
 
@@ -79,6 +82,7 @@ impl<'a> Import<'a> {
                 .transpose()?
                 .flatten(),
             prints_undo: false,
+            newer: Vec::new(),
         })
     }
 
@@ -136,21 +140,13 @@ impl<'a> Import<'a> {
                 },
             )
             .await?;
+        for (name, id) in &self.newer {
+            let now = present.get(name).and_then(Option::as_ref);
+            all_left += now.map_or(0, |now| now.listed_sends.len());
+            rows.push(row_of_newer(name, *id, now));
+        }
         if self.options.replaces {
-            say(&table(
-                &[
-                    "ACTOR",
-                    "ID",
-                    "CHANGES",
-                    "PENDING WORK",
-                    "UNDELIVERED SENDS OF UNDONE TURNS",
-                ],
-                &rows,
-            ));
-            say(
-                "other actors keep what the undone turns have delivered; `clinch namespaces restore` restores all actors together",
-            );
-            say(crate::backup::restore::KEYS_RULE);
+            show_rows(&rows);
         }
         if all_left > 0 && !work.drop_pending_work {
             say(
@@ -177,10 +173,9 @@ impl<'a> Import<'a> {
 
     async fn present(&self, actors: &[Summary]) -> Outcome<Present> {
         let replaced = actors.iter().filter(|_| self.options.replaces);
-        let (wanted, mut file) = (
-            Vec::from_iter(replaced.map(|actor| Wanted::exactly(self.options.plan(actor).0))),
-            scratch(),
-        );
+        let names = replaced.map(|actor| self.options.plan(actor).0);
+        let names = names.chain(self.newer.iter().map(|(name, _)| name.clone()));
+        let (wanted, mut file) = (Vec::from_iter(names.map(Wanted::exactly)), scratch());
         let left_out = export::live(self.gateway, &wanted, usize::MAX, &mut file)
             .await
             .map_err(failure)?;
@@ -203,16 +198,26 @@ impl<'a> Import<'a> {
             let planned = Vec::from_iter(known.map(|actor| (actor.identity.name.clone(), actor.identity.id)));
             self.show_undo(&mut done.undo, path, &planned, &present)?;
         }
-        let imported = image.import(
-            self.gateway,
-            &self.options,
-            journal.as_mut().map(|journal| journal as _),
-            &mut done.actors,
-        );
-        let imported = self
-            .gateway
-            .interruptible(async { imported.await.map_err(failure) })
-            .await?;
+        let imported = async {
+            // First, so that no restored actor writes to one of them.
+            if let Some(journal) = &mut journal {
+                Box::pin(tenant::destroy(
+                    self.gateway,
+                    &self.newer,
+                    journal,
+                    &mut done.destroyed,
+                ))
+                .await?;
+            }
+            let imported = image.import(
+                self.gateway,
+                &self.options,
+                journal.as_mut().map(|journal| journal as _),
+                &mut done.actors,
+            );
+            imported.await.map_err(failure)
+        };
+        let imported = self.gateway.interruptible(imported).await?;
         if let Some(path) = &self.undo_path {
             match self.end_journal(path).await {
                 Ok(replaced) => {
@@ -231,6 +236,11 @@ impl<'a> Import<'a> {
             let senders = present.get(name).into_iter().flatten().chain(destroyed.get(name));
             for sender in senders.filter(|_| self.args.work.drop_pending_work) {
                 left::drop_undone(self.gateway, actor, sender).await?;
+            }
+        }
+        for (name, _) in done.destroyed.iter().filter(|_| self.args.work.drop_pending_work) {
+            if let Some(Some(sender)) = present.get(name) {
+                left::drop_all(self.gateway, sender).await?;
             }
         }
         match (imported, done.actors.len()) {
@@ -310,6 +320,36 @@ impl<'a> Import<'a> {
         *shown = commands;
         Ok(())
     }
+}
+
+fn show_rows(rows: &[Vec<String>]) {
+    let head = [
+        "ACTOR",
+        "ID",
+        "CHANGES",
+        "PENDING WORK",
+        "UNDELIVERED SENDS OF UNDONE TURNS",
+    ];
+    say(&table(&head, rows));
+    say(
+        "other actors keep what the undone turns have delivered; `clinch namespaces restore` restores all actors together",
+    );
+    say(crate::backup::restore::KEYS_RULE);
+}
+
+fn row_of_newer(name: &Name, id: ActorId, now: Option<&Summary>) -> Vec<String> {
+    let change = match now {
+        Some(_) => "is newer than the cut: destroyed, unless you add --keep-newer",
+        None => "is newer than the cut and was not read: destroyed, perhaps without an undo",
+    };
+    let left = now.map_or_else(|| "-".to_owned(), |now| now.listed_sends.len().to_string());
+    vec![
+        name.to_string(),
+        id.to_string(),
+        change.to_owned(),
+        "none".to_owned(),
+        left,
+    ]
 }
 
 fn row(

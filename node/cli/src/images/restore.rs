@@ -7,7 +7,7 @@ use serde_json::json;
 use super::export::from_backup;
 use super::replace::{Import, Shared};
 use super::selection::Selection;
-use super::{Gateway, actor_json, confirm, failure};
+use super::{Gateway, actor_json, confirm, failure, tenant};
 use crate::commands::status_notes::counted;
 use crate::exit::Outcome;
 use crate::terminal::print;
@@ -19,6 +19,7 @@ use clinch_server::internal::images::scratch;
 #[command(
     after_help = "Shows what would change, asks, and prints the command that undoes it.\n\nExamples:\n  \
     clinch actors restore room a --from /var/backups/shop --at 2026-03-01T12:00Z\n  \
+    clinch actors restore --tenant acme --from /var/backups/shop\n  \
     clinch actors restore --list spoilt.jsonl --from /var/backups/shop --yes"
 )]
 pub(crate) struct Args {
@@ -30,6 +31,9 @@ pub(crate) struct Args {
     /// Restore the last cut at or before this time; default: the newest cut
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
     at: Option<WallMs>,
+    /// Do not destroy the actors of the tenant that the cut does not have
+    #[arg(long, conflicts_with_all = ["name", "list"])]
+    keep_newer: bool,
     /// Do not ask
     #[arg(long)]
     yes: bool,
@@ -40,7 +44,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: &Args) -> Outcome {
     let common = &args.shared.common;
     let (gateway, mut file) = (Gateway::reach(&common.remote).await?, scratch());
-    let import = Import {
+    let mut import = Import {
         // A restore does not run without its undo.
         undo_path: Some(args.shared.undo.path("image")?),
         prints_undo: !common.json,
@@ -53,7 +57,18 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             .check_unambiguous(&common.remote, &actor.identity.name)
             .await?;
     }
-    let question = format!("Restore {}?", counted(image.actors.len(), "actor"));
+    if let Some(of) = args.selection.tenant().filter(|_| !args.keep_newer) {
+        import.newer = Box::pin(tenant::newer(&gateway, of, &image.actors)).await?;
+    }
+    let and_newer = |verb: &str, count: usize| match count {
+        0 => String::new(),
+        _ => format!(", and {verb} {}", counted(count, "newer actor")),
+    };
+    let (all, newer) = (
+        counted(image.actors.len(), "actor"),
+        and_newer("destroy", import.newer.len()),
+    );
+    let question = format!("Restore {all}{newer}?");
     let ask = || match args.yes {
         true => Ok(()),
         false => confirm(&question, !args.selection.reads_stdin()),
@@ -62,9 +77,11 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         return Ok(());
     };
     print(&if common.json {
-        let restored = Vec::from_iter(done.actors.iter().map(|(name, id)| actor_json(name, *id)));
-        json!({ "restored": restored, "undo": done.undo }).to_string()
+        let [restored, destroyed] = [&done.actors, &done.destroyed]
+            .map(|actors| Vec::from_iter(actors.iter().map(|(name, id)| actor_json(name, *id))));
+        json!({ "restored": restored, "destroyed": destroyed, "undo": done.undo }).to_string()
     } else {
-        format!("restored {}", counted(done.actors.len(), "actor"))
+        let newer = and_newer("destroyed", done.destroyed.len());
+        format!("restored {}{newer}", counted(done.actors.len(), "actor"))
     })
 }

@@ -1,4 +1,4 @@
-//! The actors of an export or a restore: one by its address, or a list as `clinch actors find --json` prints it.
+//! The actors of an export or a restore: one by its address, a list as `clinch actors find --json` prints it, or a tenant.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use clinch_shard::images::Name;
 use clinch_types::{ActorId, Key, text};
 use serde::Deserialize;
 
-use super::{expect_all, failure, listed};
+use super::{expect_all, failure, listed, tenant};
 use crate::address::{Address, InNamespace, by_name};
 use crate::backup::restore::Source;
 use crate::exit::{Failure, Outcome, ResultExt as _};
@@ -24,7 +24,7 @@ const LIST_MIB: u64 = 1024;
 #[derive(Debug, clap::Args)]
 pub(super) struct Selection {
     /// The actor's type or id, or NAMESPACE/TYPE/KEY
-    #[arg(value_name = "ACTOR", required_unless_present = "list")]
+    #[arg(value_name = "ACTOR", required_unless_present_any = ["list", "tenant"])]
     name: Option<String>,
     /// The parts of the key, or the key as commands print it
     key: Vec<String>,
@@ -34,6 +34,9 @@ pub(super) struct Selection {
     /// Leave out the actors of the list that are not found
     #[arg(long, conflicts_with = "name")]
     skip_missing: bool,
+    /// The actors of all types whose keys begin with these whole parts, such as acme or eu/acme
+    #[arg(long, value_name = "PARTS", value_parser = tenant::parse, conflicts_with_all = ["name", "list", "skip_missing"])]
+    tenant: Option<Key>,
     #[command(flatten)]
     within: InNamespace,
 }
@@ -73,6 +76,11 @@ impl Selection {
         self.list.as_deref() == Some(Path::new("-"))
     }
 
+    /// The namespace and the first parts of the keys.
+    pub(super) fn tenant(&self) -> Option<(&str, &Key)> {
+        Some((self.within.name(), self.tenant.as_ref()?))
+    }
+
     fn listed(&self) -> Option<Outcome<Vec<Wanted>>> {
         let lines = read_list(self.list.as_ref()?, &self.within);
         Some(lines.map(|lines| {
@@ -89,6 +97,20 @@ impl Selection {
     pub(super) async fn in_cluster(&self, remote: &Remote) -> Outcome<Vec<Wanted>> {
         if let Some(listed) = self.listed() {
             return listed;
+        }
+        if let Some((namespace, parts)) = self.tenant() {
+            let actors = tenant::in_cluster(&remote.client()?, namespace, parts).await?;
+            if actors.is_empty() {
+                return Err(Failure::failed(format!(
+                    "no key begins with the whole parts {}: check --tenant and --namespace",
+                    parts.escaped()
+                )));
+            }
+            return Ok(Vec::from_iter(
+                actors
+                    .into_iter()
+                    .map(|(name, id)| Wanted::shown_as(name, Some(id))),
+            ));
         }
         let address = self.address()?;
         Ok(vec![Wanted::shown_as(

@@ -2,13 +2,14 @@
 //!
 //! Invariant: each actor is of one moment. From a backup, all are of the same one, and no file is read twice.
 
+use std::collections::BTreeSet;
 use std::io::Write;
 
 use anyhow::{Result, bail};
 use clinch_backup::image::Writer;
 use clinch_backup::{Archive, Manifest, rows};
 use clinch_membership::ClusterState;
-use clinch_shard::images::{Fold, Name, Reply, Step};
+use clinch_shard::images::{Fold, Folded, Name, Reply, Step};
 use clinch_types::{ActorId, ShardId, hosted};
 use futures_util::TryStreamExt as _;
 
@@ -37,6 +38,16 @@ impl Wanted {
             names.retain(fits);
         }
         Self(names)
+    }
+
+    pub fn names(&self) -> &[Name] {
+        &self.0
+    }
+
+    pub fn in_fold(&self, fold: &Fold) -> std::io::Result<Option<Folded>> {
+        let found = self.0.iter().map(|name| fold.actor(name));
+        let found = found.collect::<Result<Vec<_>, _>>()?.into_iter().flatten();
+        Ok(found.max_by_key(|actor| actor.identity.created))
     }
 }
 
@@ -67,16 +78,7 @@ impl<'a> Export<'a> {
 
     pub fn add(&mut self, fold: &Fold, wanted: &Wanted) -> Result<()> {
         self.has_failed = true;
-        let found = wanted
-            .0
-            .iter()
-            .map(|name| fold.actor(name))
-            .collect::<Result<Vec<_>, _>>()?;
-        match found
-            .into_iter()
-            .flatten()
-            .max_by_key(|actor| actor.identity.created)
-        {
+        match wanted.in_fold(fold)? {
             None => self.left_out.missing.push(wanted.0[0].clone()),
             Some(actor) if write_actor(&mut self.image, fold, &actor)? => {}
             Some(actor) => self.left_out.incomplete.push(actor.identity.name),
@@ -92,6 +94,21 @@ impl<'a> Export<'a> {
     }
 }
 
+/// The namespaces that live in another region than a shard.
+pub(super) fn elsewhere(state: &ClusterState, shard: ShardId) -> BTreeSet<String> {
+    let pinned = state.homes().pinned;
+    let elsewhere = pinned.iter().filter(|(_, home)| **home != state.region_of(shard));
+    elsewhere.map(|(name, _)| name.clone()).collect()
+}
+
+/// Applies the writes of one file.
+pub(super) fn apply(fold: &mut Fold, mut writes: &[u8]) -> Result<()> {
+    while let Some((key, value)) = rows::next(&mut writes)? {
+        fold.apply(key, value)?;
+    }
+    Ok(())
+}
+
 /// Applies the writes of some shards of a cut.
 pub(super) async fn fold_cut(
     archive: Archive<'_>,
@@ -100,16 +117,11 @@ pub(super) async fn fold_cut(
     fold: &mut Fold,
 ) -> Result<()> {
     let state = ClusterState::decode(cut.state())?;
-    let pinned = state.homes().pinned;
     for (shard, last_record, mut files) in archive.shards(cut) {
         if is_read(shard) && fold.begin_shard(Some(last_record))? {
-            let elsewhere = pinned.iter().filter(|(_, home)| **home != state.region_of(shard));
-            fold.elsewhere = elsewhere.map(|(name, _)| name.clone()).collect();
+            fold.elsewhere = elsewhere(&state, shard);
             while let Some(writes) = files.try_next().await? {
-                let mut rest = &writes[..];
-                while let Some((key, value)) = rows::next(&mut rest)? {
-                    fold.apply(key, value)?;
-                }
+                apply(fold, &writes)?;
             }
             fold.end_shard()?;
         }

@@ -9,6 +9,7 @@ pub mod export;
 pub mod file;
 pub mod import;
 pub mod namespace;
+pub mod past;
 pub mod replace;
 pub mod session;
 

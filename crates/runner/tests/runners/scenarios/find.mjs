@@ -30,6 +30,10 @@ const withoutRunner = (rivetkit) => async (t) => {
 	assert.equal(poor.map((actor) => actor.rows), [[{ balance: 7, is_late: 1, mark: ["$Uint8Array", "AQ=="] }]], "the rows");
 	const { code, stdout, stderr } = await t.cluster.command(...sql).catch((error) => error);
 	assert.equal([code, /balance +mark +is_late/.test(stdout), /-500 .* no such table: credits/.test(stderr)], [1, true, true], `a missing table (${stderr})`);
+	const backup = `backup-${rivetkit}`;
+	await t.cluster.command("backup", "--to", backup);
+	assert.equal(await lines(t, "actors", "find", "order", ...own, ...where, "--fields", "tags,at,big", "--from", backup), found, "the matches in a backup");
+	assert.equal(await lines(t, ...sql, "--where", "total=5", "--from", backup), poor, "the rows in a backup");
 	assert.equal((await failed()).map((run) => [run.name, /declined/.test(run.error)]), [["payment", true]], "the failed runs");
 };
 

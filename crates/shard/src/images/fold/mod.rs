@@ -2,9 +2,11 @@
 //!
 //! Invariant: a write in a wanted slot is kept until its actor is known to be another one. The pages of a large first turn come before
 //! the record that names their actor.
-//! Not here: what only a namespace needs (`namespace`).
+//! Not here: what only a namespace needs (`namespace`), what only a search needs (`searched`, `open_sends`).
 
 mod namespace;
+mod open_sends;
+mod searched;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -15,6 +17,7 @@ use clinch_actor::database::patching;
 use clinch_storage::ScratchMap;
 use clinch_types::{ActorId, Slot, Version, WallMs, codec, hosted};
 
+pub use self::searched::ShardMark;
 use super::{Identity, Name, Row, rows};
 use crate::SlotSet;
 use crate::regions::copies::closed;
@@ -69,12 +72,16 @@ enum Scope {
     Namespace(String),
 }
 
+/// Chooses among the actors of a namespace.
+type Choice = Box<dyn Fn(&Name) -> bool + Send + Sync>;
+
 /// An actor that a [`Fold`] has found.
-#[derive(Debug, Encode, Decode)]
+#[derive(Debug, Clone, Encode, Decode)]
 pub struct Folded {
     /// The actor.
     pub identity: Identity,
-    version: Version,
+    /// The version of its state.
+    pub version: Version,
     source: u32,
 }
 
@@ -93,8 +100,14 @@ impl Folded {
 pub struct Fold {
     map: ScratchMap,
     scope: Scope,
+    /// Without it, all actors of the namespace are wanted.
+    choice: Option<Choice>,
+    /// The stored names of the types that have had an actor in the namespace.
+    pub types: BTreeSet<String>,
     wanted_slots: SlotSet,
     highest: Version,
+    /// The number of sources.
+    sources: u32,
     /// The source whose writes are read, its wanted slots, and its marks of namespaces that are being deleted or imported.
     source: u32,
     slots: SlotSet,
@@ -141,8 +154,11 @@ impl Fold {
         Self {
             map: ScratchMap::default(),
             scope,
+            choice: None,
+            types: BTreeSet::new(),
             wanted_slots,
             highest: Version(0),
+            sources: 0,
             source: 0,
             slots: SlotSet::default(),
             discarded: BTreeSet::new(),
@@ -171,9 +187,14 @@ impl Fold {
             .slots;
         let own = (0..Slot::COUNT).map(Slot).filter(|slot| !given.contains(*slot));
         self.slots = self.wanted_slots.common(&own.collect());
-        self.source += 1;
+        self.next_source();
         self.discarded.clear();
         Ok(!self.slots.is_empty())
+    }
+
+    fn next_source(&mut self) {
+        self.sources += 1;
+        self.source = self.sources;
     }
 
     /// Applies the next write of the shard.
@@ -236,7 +257,10 @@ impl Fold {
             Scope::Names(names) => names.contains(&keyed_part(&name)),
             Scope::Namespace(wanted) => name.namespace == *wanted && name.actor_type != hosted::POOLS,
         };
-        match is_wanted {
+        if is_wanted && !self.types.contains(&name.actor_type) {
+            self.types.insert(name.actor_type.clone());
+        }
+        match is_wanted && self.choice.as_ref().is_none_or(|is_chosen| is_chosen(&name)) {
             true => self.put(&wanted, &Identity { id, name, created }),
             false => self.map.set(&other, Some(&[])),
         }
@@ -285,7 +309,7 @@ impl Fold {
                 continue;
             }
             let moved: MovedRecords = decode(&self.map.get(&arriving)?.unwrap_or_default())?;
-            self.source += 1;
+            self.next_source();
             for (key, value) in &moved.rows {
                 self.apply(key, Some(value))?;
             }

@@ -20,9 +20,16 @@ impl Fold {
         )
     }
 
+    /// Keeps the records of fewer actors. It then knows nothing of sends.
+    #[must_use]
+    pub fn only(mut self, is_chosen: impl Fn(&Name) -> bool + Send + Sync + 'static) -> Self {
+        self.choice = Some(Box::new(is_chosen));
+        self
+    }
+
     /// Notes which actors have sends, and which sends have arrived.
     pub(super) fn note_sends(&mut self, key: &[u8], value: Option<&[u8]>) -> io::Result<()> {
-        let (Scope::Namespace(_), Some(value)) = (&self.scope, value) else {
+        let (Scope::Namespace(_), None, Some(value)) = (&self.scope, &self.choice, value) else {
             return Ok(());
         };
         if let Some((session, below)) = sends::arrived_below(key, value) {
@@ -140,7 +147,7 @@ impl Fold {
         }
     }
 
-    fn keeps(&self, sender: &Identity, send: &SendRow) -> io::Result<bool> {
+    pub(super) fn keeps(&self, sender: &Identity, send: &SendRow) -> io::Result<bool> {
         if let Some(session) = send
             .session(sender.id)
             .filter(|_| !planted!("export-repeats-sends"))
@@ -161,7 +168,7 @@ impl Fold {
     }
 
     /// Only the target tells the namespace of a destroyed actor.
-    fn is_of_namespace(&self, sender: &Identity, send: &SendRow) -> io::Result<bool> {
+    pub(super) fn is_of_namespace(&self, sender: &Identity, send: &SendRow) -> io::Result<bool> {
         match send.target() {
             _ if !sender.is_destroyed() => Ok(true),
             Target::Key { namespace, .. } => Ok(*namespace == sender.name.namespace),

@@ -4,6 +4,7 @@ mod holds;
 mod key_matrix;
 mod keys;
 mod namespace;
+mod past;
 mod promotion;
 
 use std::ops::Bound;
