@@ -397,6 +397,44 @@ tests:
               summary: "a refuses 3 requests and connections a second because of its limits."
               runbook: docs/guide/runbook.md#clinchrequestsrefused
 
+  - name: a view has stopped
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_view_lag_seconds{job="clinch", cluster="shop", instance="a"}', values: 1+60x30}
+      - {series: 'clinch_view_unreadable_actors{job="clinch", cluster="shop", instance="a"}', values: 0x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchViewBehind", instance="a"}', value: 1}
+
+  - name: a view lacks actors
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_view_lag_seconds{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_view_unreadable_actors{job="clinch", cluster="shop", instance="a"}', values: 2x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchViewBehind", instance="a"}', value: 1}
+
+  - name: a view is built in five minutes
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_view_lag_seconds{job="clinch", cluster="shop", instance="a"}', values: 0+60x5 3x24}
+      - {series: 'clinch_view_unreadable_actors{job="clinch", cluster="shop", instance="a"}', values: 0x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples: []
+
   - name: a copy falls behind
     interval: 1m
     input_series:

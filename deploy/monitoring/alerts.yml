@@ -169,6 +169,15 @@ groups:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has {{ $value | humanizeDuration }} left."
           runbook: docs/guide/runbook.md#clinchcertificateexpires
 
+      - alert: ClinchViewBehind
+        expr: clinch_view_lag_seconds > 60 or clinch_view_unreadable_actors > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A view on {{ $labels.instance }} is more than a minute behind, or lacks actors.
+          runbook: docs/guide/runbook.md#clinchviewbehind
+
       - alert: ClinchCopyBehind
         expr: max by (cluster) (clinch_copy_age_seconds) > 60
         for: 10m

@@ -40,7 +40,7 @@
 //! |---|---|
 //! | `mimalloc` (default) | `Allocator`, which a program may choose as its global allocator |
 //! | `typescript` | TypeScript types of Rust actors for the npm client, and the command `typescript` |
-//! | `sql` | an SQLite database in each actor that asks for one: `c.sql()` |
+//! | `sql` | an SQLite database in each actor that asks for one: `c.sql()`; also [`Views`] |
 //! | `s3` | backups in S3-compatible object stores |
 //! | `otlp` | the module `otlp`, which sends spans of turns to an OpenTelemetry collector |
 //! | `simulate` | the module `simulate`: whole clusters in one thread of virtual time, for tests |
@@ -81,6 +81,7 @@ pub use clinch_actor::Sql;
 /// let registry = Registry::new().actor::<Counter>();
 /// ```
 pub use clinch_actor::actor;
+pub use clinch_actor::views::{CreateView, ViewQuery, ViewSource, Views};
 pub use clinch_actor::{
     ActionResult, BoxError, CallWithMeta, FromKeyPart, Input, IntoActionError, IntoWallMs, KeyPart, Kv,
     KvEntry, RegistryError, Rest, Schedules,
@@ -126,6 +127,7 @@ pub use clinch_shard::{EventBatch, EventHub, EventStream, ProposerConfig};
 pub use clinch_transport::{CertBundle, PeerId};
 pub use clinch_types::feed::{Change, FeedPage, Place, UnavailableShard};
 pub use clinch_types::keyed::Idempotency;
+pub use clinch_types::view::ViewStatus;
 pub use clinch_types::{
     ActorError, ActorId, ActorInfo, CallError, CallMeta, Epoch, Key, KeyError, NodeId, Reaction, RegionId,
     RequestId, SessionId, ShardId, Version, WallMs,

@@ -20,6 +20,7 @@ pub mod stored;
 pub mod trace;
 pub mod trouble;
 mod user_error;
+pub mod views;
 mod workflow;
 
 pub use cbor::unknown::UnknownFields;

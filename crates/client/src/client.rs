@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use clinch_actor::views::Views;
 use clinch_actor::{
     Actor, Answered, Body, BoxFuture, Caller, Error, IntoKey, OutgoingCall, RawHandle, Replied,
 };
@@ -88,6 +89,11 @@ impl Cluster {
     /// As [`Cluster::find`], for a Rust or TypeScript type of which only the name is known.
     pub fn find_by_name(&self, name: &str) -> Find {
         Find::new(self.clone(), &self.0.namespace, name.to_owned())
+    }
+
+    /// The views of this namespace: tables with the data of many actors, for SQL.
+    pub fn views(&self) -> Views {
+        Views::new(self.raw(clinch_types::hosted::VIEWS, ()))
     }
 
     /// The same cluster in another namespace.

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use clinch_actor::Error;
+use clinch_actor::views::ViewSource;
 use clinch_types::feed::FeedPage;
 use clinch_types::find::{Found, Page, Path, Query, invalid};
 use clinch_types::{ActorError, ActorId, Key, group};
@@ -101,7 +102,7 @@ impl Find {
     /// An actor that lacks a table or a column of the statement cannot be read.
     pub fn sql(mut self, sql: impl Into<String>, args: impl Serialize) -> Self {
         self.query.sql = Some(sql.into());
-        match find_sql::arguments(&args) {
+        match clinch_actor::database::arguments(&args) {
             Ok(args) => self.query.args = args,
             Err(why) => {
                 self.mistake.get_or_insert(invalid(format!("the SQL {why}")));
@@ -183,6 +184,13 @@ impl Find {
             Ok::<_, Error>(Some((step.page, step.next.map(|cursor| (find, Some(cursor))))))
         };
         stream::try_unfold(Some((self, None)), step).boxed()
+    }
+}
+
+impl ViewSource for Find {
+    fn search(&self) -> Result<(&str, &Query), Error> {
+        self.mistake.clone().map_or(Ok(()), Err)?;
+        Ok((self.namespace.as_str(), &self.query))
     }
 }
 

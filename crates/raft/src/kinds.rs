@@ -5,7 +5,7 @@ pub const FIRST: u8 = 32;
 
 /// Whether a number lies among those that nodes use.
 pub fn is_used(kind: u8) -> bool {
-    (FIRST..=INTERRUPT).contains(&kind) && ![44, 46, 76, 80, 83, 84, 87].contains(&kind)
+    (FIRST..=VIEW_FILES).contains(&kind) && ![44, 46, 76, 80, 83, 84, 87].contains(&kind)
 }
 
 /// Append entries to a log. Heartbeats are appends without entries.
@@ -89,6 +89,8 @@ pub const STORED: u8 = 91;
 pub const CAN_LAYOUT: u8 = 92;
 /// Let planned changes cut off the slow turns of one shard, or of all. The last release refuses this kind.
 pub const INTERRUPT: u8 = 93;
+/// Ask the node to keep, query or report its files of views. The last release refuses this kind.
+pub const VIEW_FILES: u8 = 94;
 /// Ask for the clock, the disk and the links of the node. The body is the cluster id, little-endian.
 pub const HEALTH: u8 = 78;
 /// Ask the node to verify its replica of a group.

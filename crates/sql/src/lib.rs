@@ -1,6 +1,6 @@
 //! SQLite on pages that its caller stores. A transaction ends as a set of changed pages, and the caller makes them durable.
 //!
-//! Invariant: outside of [`files`], SQLite gets pages, time and random numbers only from its caller, and opens no file by name.
+//! Invariant: outside of [`files`] and [`ViewFile`], SQLite gets pages, time and random numbers only from its caller, and opens no file by name.
 //! No type of rusqlite is public.
 //! Not here: turns and the conversion of rows (`clinch-actor`), the records of pages (`clinch-shard`). Most tests are those of the engine.
 
@@ -21,6 +21,7 @@ mod statement;
 mod values;
 mod versions;
 mod vfs;
+mod views;
 
 pub use connection::Connection;
 pub use error::Error;
@@ -31,6 +32,7 @@ pub use migrations::{Snapshot, try_migrations, try_migrations_on};
 pub use scratch::use_scratch_folder;
 pub use session::{Request, Rows, Session};
 pub use statement::{EachRow, Ran, check_result};
+pub use views::ViewFile;
 
 /// Bytes of a page.
 pub const PAGE: usize = 4096;

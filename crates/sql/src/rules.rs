@@ -182,7 +182,7 @@ pub(crate) fn is_among(names: &[&str], name: &str) -> bool {
     names.iter().any(|known| known.eq_ignore_ascii_case(name))
 }
 
-fn allows(context: &AuthContext<'_>) -> bool {
+pub(crate) fn allows(context: &AuthContext<'_>) -> bool {
     use AuthAction as A;
     match context.action {
         A::Attach { .. }

@@ -28,10 +28,15 @@ thread_local! {
     static FAILURE: RefCell<Option<Error>> = const { RefCell::new(None) };
 }
 
-/// Opens a connection to a file.
-pub(crate) fn connect(file: Arc<Mutex<File>>) -> rusqlite::Result<rusqlite::Connection> {
+/// Must precede the first connection of the process, for the limits of memory.
+pub(crate) fn register_once() {
     static REGISTERED: Once = Once::new();
     REGISTERED.call_once(register);
+}
+
+/// Opens a connection to a file.
+pub(crate) fn connect(file: Arc<Mutex<File>>) -> rusqlite::Result<rusqlite::Connection> {
+    register_once();
     OPENING.set(Some(file));
     let flags =
         OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX;

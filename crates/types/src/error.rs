@@ -26,6 +26,8 @@ pub mod group {
     pub const QUEUE: &str = "queue";
     /// Permissions of clients.
     pub const AUTH: &str = "auth";
+    /// Views.
+    pub const VIEW: &str = "view";
     /// Namespaces.
     pub const NAMESPACE: &str = "namespace";
 }

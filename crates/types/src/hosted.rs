@@ -10,6 +10,9 @@ pub const PREFIX: &str = "@";
 /// The stored name of the built-in actor with the pools of a namespace.
 pub const POOLS: &str = "@@pools";
 
+/// The stored name of the built-in actor with the views of a namespace.
+pub const VIEWS: &str = "@@views";
+
 /// The action that passes a call on to a hosted actor.
 pub const CALL: &str = "@call";
 
@@ -42,7 +45,12 @@ pub fn shown_name(stored: &str) -> &str {
 
 /// Whether a stored name is that of a hosted actor.
 pub fn is_hosted(stored: &str) -> bool {
-    stored.starts_with(PREFIX) && stored != POOLS
+    stored.starts_with(PREFIX) && !is_built_in(stored)
+}
+
+/// Whether a stored name is that of an actor with settings of its namespace. Users do not see these, and no image has them.
+pub fn is_built_in(stored: &str) -> bool {
+    stored == POOLS || stored == VIEWS
 }
 
 /// The key of the [`POOLS`] actor that mirrors the pools in a region. It lives there without a grant. The original has the empty key.

@@ -8,7 +8,7 @@ pub fn http_status(group: &str, code: &str) -> u16 {
         ("rivetkit" | "internal" | "core", _) | ("actor", "crashed_process") => 500,
         ("actor", "not_found" | "not_registered" | "action_not_found")
         | ("guard", "no_route")
-        | ("api", "not_found")
+        | ("api" | "view", "not_found")
         | ("handler", _) => 404,
         ("actor", "action_timed_out") | ("message", "incoming_timed_out") => 408,
         (_, "method_not_allowed") => 405,
@@ -27,7 +27,9 @@ pub fn http_status(group: &str, code: &str) -> u16 {
             | "overloaded",
         ) => 503,
         ("guard", "request_timeout" | "tunnel_message_timeout" | "gateway_response_start_timeout") => 504,
-        ("storage" | "namespace", code::FULL) => 507,
+        ("storage" | "namespace" | "view", code::FULL) => 507,
+        ("view", "building") => 503,
+        ("view", "exists") => 409,
         ("guard", "answer_lost") => 502,
         ("guard", "rate_limit") => 429,
         ("guard", "request_body_too_large") => 413,

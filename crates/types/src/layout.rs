@@ -19,6 +19,7 @@ pub const OFF_BEFORE_NEWEST: &[&str] = &[
     "erasing of overwritten values from backups",
     "undoing of the losers of races",
     "refusal of plain runners",
+    "views",
     "listing of failed schedules",
     "expiry of failed sends",
 ];

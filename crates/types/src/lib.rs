@@ -37,6 +37,7 @@ pub mod token_headers;
 mod trace;
 mod trailing;
 mod turns;
+pub mod view;
 pub mod wire;
 
 pub use call::{CallMeta, CallOp, CallReply, Consistency, CreateSpec, Target, Wait};

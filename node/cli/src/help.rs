@@ -5,7 +5,10 @@ use clap::Command;
 const GROUPS: [(&str, &str); 6] = [
     ("Develop", "new dev up typescript completions"),
     ("Deploy", "init setup start runner config cert reload doctor"),
-    ("Actors", "actors workflows sends namespaces runners pools import"),
+    (
+        "Actors",
+        "actors views workflows sends namespaces runners pools import",
+    ),
     ("Cluster", "status nodes shards regions tokens set verify"),
     ("Backups", "backup restore resume"),
     ("Test", "test bench faults demo"),

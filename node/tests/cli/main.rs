@@ -59,6 +59,10 @@ mod cli_stuck;
 mod cli_test;
 mod cli_tools;
 mod cli_tutorial;
+#[cfg(feature = "sql")]
+mod cli_views;
+#[cfg(feature = "sql")]
+mod cli_views_in_rust;
 
 /// The program that `clinch new` writes, with its test.
 #[cfg(feature = "mimalloc")]

@@ -3,6 +3,7 @@
 //! Invariant: only the folder `sql` needs SQLite and the feature `sql`. A node without it still stores, moves and deletes pages.
 //! Not here: SQLite itself (`clinch-sql`), the records of pages (`clinch-shard`).
 
+mod arguments;
 pub mod erasing;
 mod export;
 mod packing;
@@ -22,20 +23,21 @@ use clinch_types::WallMs;
 
 use crate::{BoxFuture, Error, Turn};
 
+pub use self::arguments::arguments;
 pub use self::export::{ExportStep, Exported, Watch};
 pub use self::packing::{PAGE, pack, unpack};
 pub use self::pages::{Database, PageHead, PageStore, PagesOut};
 pub use self::request::{SqlRequest, SqlStatement};
-pub use self::rows::read_row;
+pub use self::rows::{distinct, read_row};
 #[cfg(feature = "sql")]
 pub(crate) use self::sql::{Migrations, Session};
 #[cfg(feature = "sql")]
 pub use self::sql::{Sql, check_sql, select};
 pub use self::trial::{TrialError, TrialPages};
 #[cfg(not(feature = "sql"))]
-pub use self::without_sql::{check_sql, select};
+pub use self::without_sql::{ViewFile, check_sql, select};
 #[cfg(feature = "sql")]
-pub use clinch_sql::files;
+pub use clinch_sql::{ViewFile, files};
 
 /// The SQL of an actor type, as a node runs it.
 pub trait Schema: Send + Sync + 'static {

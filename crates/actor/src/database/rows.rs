@@ -18,6 +18,16 @@ pub fn read_row<T: DeserializeOwned>(columns: &[String], values: Vec<Value>) -> 
     })
 }
 
+/// Adds its position to each name that an earlier column has, because a map has each key once.
+pub fn distinct(mut names: Vec<String>) -> Vec<String> {
+    for at in 0..names.len() {
+        while names[..at].contains(&names[at]) {
+            names[at] += &format!(":{}", at + 1);
+        }
+    }
+    names
+}
+
 struct Row<'a> {
     columns: &'a [String],
     values: Vec<Value>,

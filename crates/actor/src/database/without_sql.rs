@@ -1,7 +1,11 @@
-//! What a program without the feature `sql` answers to a search with SQL.
+//! What a program without the feature `sql` answers to a search with SQL, and in place of a file of views.
 
+use std::path::Path;
+
+use ciborium::Value;
 use clinch_types::ActorError;
 use clinch_types::find::Query;
+use clinch_types::view::{Edit, Plan, Select};
 
 use crate::Error;
 use crate::stored::{Selected, StoredPages, Surroundings};
@@ -25,4 +29,42 @@ pub fn check_sql(_: &Query) -> Result<(), ActorError> {
 /// Always.
 pub fn select(_: &Query, _: StoredPages, _: Surroundings) -> Result<Selected, Error> {
     Err(missing().into())
+}
+
+type Selection = (Vec<String>, Vec<Vec<Value>>, u64);
+
+/// A file of views, which cannot be opened.
+pub struct ViewFile(());
+
+#[doc(hidden)]
+impl ViewFile {
+    pub fn open(_: Option<&Path>, _: u64) -> Result<Self, ActorError> {
+        Err(missing())
+    }
+
+    pub fn is_damaged(&self) -> bool {
+        true
+    }
+
+    pub fn give_up(&self) {}
+
+    pub fn retain(&self, _: impl Fn(&str, &str) -> bool) -> Result<(), ActorError> {
+        Err(missing())
+    }
+
+    pub fn define(&self, _: &Plan, _: &str) -> Result<(Option<String>, u64), ActorError> {
+        Err(missing())
+    }
+
+    pub fn apply(&self, _: &Plan, _: &[Edit], _: &str) -> Result<u64, ActorError> {
+        Err(missing())
+    }
+
+    pub fn truncate(&self) -> bool {
+        true
+    }
+
+    pub fn select(&self, _: &Select, _: &[String], _: impl FnMut() -> bool) -> Result<Selection, ActorError> {
+        Err(missing())
+    }
 }

@@ -1,7 +1,7 @@
 //! The routes that a program serves beside the gateway's.
 //!
 //! Invariant: they get no request for an actor, and none whose first segment the gateway uses. Only `/auth` is shared: programs have
-//! their logins there.
+//! their logins there. `/views` is theirs if they have a route there.
 
 use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
@@ -45,6 +45,17 @@ impl AppRoutes {
                 "this route of the program gets no requests, because the gateway uses its first segment: move it, as to /api"
             );
         }
+        // The rows of views are the node's. A program that has routes there keeps them.
+        if described
+            .split('"')
+            .any(|path| path.starts_with('/') && first_segment(path) == "views")
+        {
+            tracing::warn!(
+                "the routes of the program below /views hide those of the gateway, so `clinch views` fails: move them, as to /api"
+            );
+        } else if router.is_some() {
+            reserved.insert("views");
+        }
         let mut below_auth: BTreeSet<_> = built_in_routes().iter().map(|row| row.pattern).collect();
         below_auth
             .retain(|path| first_segment(path) == "auth" && !described.split('"').any(|own| own == *path));
@@ -80,5 +91,19 @@ impl AppRoutes {
         // The limit for unread answers of actors would cut a large download.
         response.extensions_mut().insert(Streamed);
         response
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn views_belong_to_the_gateway_unless_the_program_has_a_route_there() {
+        let request = http::Request::get("/views/query").body(()).unwrap();
+        for (own, is_taken) in [("/api", false), ("/views/{page}", true)] {
+            let router = Router::new().route(own, axum::routing::get(async || "mine"));
+            assert_eq!(AppRoutes::new(Some(router)).take(&request), is_taken, "{own}");
+        }
     }
 }

@@ -43,6 +43,8 @@ impl Table {
             .iter()
             .map(|row| row.access)
             .min()
+            // A node that is starting lacks the rows of views.
+            .or((first == "views").then_some(Access::SecretInNamespace))
             .unwrap_or(Access::Public);
         of_path.retain(|row| row.placeholders_in(path).is_some());
         // `/actors/names` is not the id of an actor.

@@ -86,7 +86,7 @@ impl Route {
     /// As [`Route::of_backend`], for a row that only reads the actors of [`RouteRequest::namespace`]. A secret token for it is enough.
     ///
     /// # Panics
-    /// If the path is not below `/actors/`.
+    /// If the path is not below `/actors/` or `/views`.
     pub fn reading_namespace<B: Backend, T: Serialize + 'static>(
         name: &'static str,
         handler: BackendHandler<B, T>,
@@ -103,7 +103,7 @@ impl Route {
     /// As [`Route::reading_namespace`], but the handler also gets a namespace that does not exist.
     ///
     /// # Panics
-    /// If the path is not below `/actors/`.
+    /// If the path is not below `/actors/` or `/views`.
     pub fn reading_any_namespace<B: Backend, T: Serialize + 'static>(
         name: &'static str,
         handler: BackendHandler<B, T>,
@@ -114,10 +114,18 @@ impl Route {
         route.for_readers(name)
     }
 
+    /// As [`Route::reading_namespace`], for a row that changes something there, and is audited.
+    pub fn changing_namespace<B: Backend, T: Serialize + 'static>(
+        name: &'static str,
+        handler: BackendHandler<B, T>,
+    ) -> Self {
+        Self::reading_namespace(name, handler).audit(Audit::Always)
+    }
+
     fn for_readers(self, name: &str) -> Self {
         assert!(
-            self.pattern.starts_with("/actors/"),
-            "{name} is not below /actors/"
+            self.pattern.starts_with("/actors/") || self.pattern.starts_with("/views"),
+            "{name} is not below /actors/ or /views"
         );
         self.open_to(Access::SecretInNamespace).audit(Audit::IfRefused)
     }

@@ -11,6 +11,7 @@ import origins from "./cases/origins.mjs";
 import failedWork from "./cases/failed.mjs";
 import overview from "./cases/overview.mjs";
 import tokens from "./cases/tokens.mjs";
+import views from "./cases/views.mjs";
 import { launch } from "./lib/browser.mjs";
 import { dir, guardedNode } from "./lib/nodes.mjs";
 
@@ -20,7 +21,7 @@ let passed = 0;
 let failed = 0;
 try {
 	const browser = await launch();
-	for (const [name, run] of Object.entries({ ...code, ...actors, ...failedWork, ...tokens, ...origins, ...overview }).filter(([name]) => name.includes(only))) {
+	for (const [name, run] of Object.entries({ ...code, ...actors, ...failedWork, ...tokens, ...origins, ...views, ...overview }).filter(([name]) => name.includes(only))) {
 		const began = Date.now();
 		try {
 			await run(browser);

@@ -188,7 +188,7 @@ impl<'a> Walk<'a> {
             .name
             .as_deref()
             .is_none_or(|only| only == name || only == record.name);
-        if record.namespace != self.namespace || record.name == hosted::POOLS || !is_of_type {
+        if record.namespace != self.namespace || hosted::is_built_in(&record.name) || !is_of_type {
             return Ok(());
         }
         self.page.searched += 1;

@@ -40,7 +40,7 @@ pub(super) fn check_type(context: &Context, name: &Name, found: u32) -> Result<(
     let actor_type = context
         .registry
         .get(&name.actor_type)
-        .filter(|_| name.actor_type != hosted::POOLS);
+        .filter(|_| !hosted::is_built_in(&name.actor_type));
     match actor_type.map(|actor_type| actor_type.version()) {
         None => {
             let message = format!(

@@ -97,7 +97,7 @@ impl Shard {
         let mut types = BTreeMap::<&str, TypeActors>::new();
         for (namespace, name, count) in census.counts() {
             // A region that was lost still has the records of actors that another one serves.
-            if name == hosted::POOLS || serving.not_served(namespace).is_some() {
+            if hosted::is_built_in(name) || serving.not_served(namespace).is_some() {
                 continue;
             }
             let actors = types.entry(name).or_insert_with(|| TypeActors {

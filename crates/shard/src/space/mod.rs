@@ -86,7 +86,7 @@ impl Growth {
         let name = &*turn.actor.name;
         let may_be_bookkeeping = name.starts_with(hosted::PREFIX)
             && bytes <= BOOKKEEPING_MAX
-            && (turn.origin != Origin::Create || name == hosted::POOLS);
+            && (turn.origin != Origin::Create || hosted::is_built_in(name));
         let is_exempt = is_exempt || may_be_bookkeeping && only_rewrites(commit, id, effects)?;
         Ok(Self {
             bytes,

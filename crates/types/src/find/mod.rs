@@ -4,7 +4,7 @@
 //! Not here: reading and comparing states (`clinch-shard`), the walk over the shards (`clinch-client`).
 
 mod condition;
-mod sql;
+pub(crate) mod sql;
 
 use std::collections::BTreeMap;
 

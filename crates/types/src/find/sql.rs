@@ -48,7 +48,7 @@ pub enum Argument {
 impl Eq for Argument {}
 
 /// Checks that the text is one `SELECT` that takes these arguments. An error continues the words "the SQL".
-pub(super) fn check(sql: &str, args: &[Argument], is_repeatable: bool) -> Result<(), String> {
+pub(crate) fn check(sql: &str, args: &[Argument], is_repeatable: bool) -> Result<(), String> {
     let mut bytes = sql.len();
     for argument in args {
         bytes += match argument {
@@ -92,7 +92,7 @@ pub(super) fn check(sql: &str, args: &[Argument], is_repeatable: bool) -> Result
 }
 
 /// The names, quoted texts, parameters and signs, without white space and comments.
-fn words(mut sql: &str) -> Vec<&str> {
+pub(crate) fn words(mut sql: &str) -> Vec<&str> {
     let is_sign = |one: char| one.is_ascii() && !one.is_ascii_alphanumeric() && !matches!(one, '_' | '$');
     let mut words = Vec::new();
     while let Some(first) = sql.chars().next() {

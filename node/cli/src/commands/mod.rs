@@ -33,5 +33,6 @@ pub(crate) mod tokens;
 pub(crate) mod typescript;
 pub(crate) mod up;
 pub(crate) mod verify;
+pub(crate) mod views;
 
 pub(crate) use clinch_server::internal::notes as status_notes;

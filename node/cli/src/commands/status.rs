@@ -123,6 +123,7 @@ fn status_text(cluster: &ClusterStatus) -> String {
             .as_ref()
             .map(crate::backup::setting::sentence),
     );
+    lines.extend(status_notes::sum_of_views(cluster));
     lines.extend(status_notes::all(cluster));
     format!("{}\n\n{}", lines.join("\n"), nodes_text(cluster))
 }

@@ -25,6 +25,7 @@ pub(crate) mod starting;
 pub(crate) mod status;
 mod stored;
 mod verify;
+mod views;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,6 +55,7 @@ pub(crate) use crate::control::CHANGE_MAX;
 use crate::control::{Control, ControlError};
 use crate::driver::Owners;
 use crate::replicas::backup::Backups;
+use crate::replicas::views::NodeViews;
 use crate::rpc::Leaving;
 use crate::rpc::access::{AccessReport, CertificateEnds};
 use crate::telemetry::scrape::Metrics;
@@ -83,6 +85,7 @@ pub(crate) struct NodeBackend {
     pub(crate) router: Router,
     pub(crate) registry: Registry,
     pub(crate) runners: Arc<Runners>,
+    pub(crate) views: Arc<NodeViews>,
     pub(crate) control: Control,
     pub(crate) owners: Owners,
     pub(crate) tokens: Tokens,
@@ -506,6 +509,7 @@ impl Backend for NodeBackend {
                 self.health.ask_far(state.as_deref(), &self.transport),
                 self.learn_owners(),
                 status::cannot_wake::learn(self),
+                status::views::learn(self),
                 self.control.glance(),
                 self.learn_certificate_ends()
             );

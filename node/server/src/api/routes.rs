@@ -9,7 +9,7 @@ use super::access::{admission, limits};
 use super::backup::setting;
 use super::copies::switch;
 use super::{
-    NodeBackend, find, follow, images, import, interrupt, overview, recovery, scoped, sends, verify,
+    NodeBackend, find, follow, images, import, interrupt, overview, recovery, scoped, sends, verify, views,
 };
 
 /// A row whose handler is an `async fn(&NodeBackend, &RouteRequest) -> Result<impl Serialize, ActorError>`.
@@ -35,6 +35,22 @@ pub(super) fn rows() -> Vec<Route> {
         })
         .parameters(&["namespace", "wait"])
         .without_permit(),
+        Route::reading_namespace::<NodeBackend, _>("GET /views", |node, request| {
+            Box::pin(views::list(node, request))
+        })
+        .parameters(&["namespace"]),
+        Route::reading_namespace::<NodeBackend, _>("POST /views/query", |node, request| {
+            Box::pin(views::query(node, request))
+        })
+        .parameters(&["namespace"]),
+        Route::changing_namespace::<NodeBackend, _>("PUT /views/{view}", |node, request| {
+            Box::pin(views::create(node, request))
+        })
+        .parameters(&["namespace"]),
+        Route::changing_namespace::<NodeBackend, _>("DELETE /views/{view}", |node, request| {
+            Box::pin(views::remove(node, request))
+        })
+        .parameters(&["namespace"]),
         Route::for_runner::<NodeBackend, _>("GET /runners/admission", |node, request| {
             Box::pin(admission::show(node, request))
         })

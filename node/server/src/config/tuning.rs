@@ -181,6 +181,8 @@ pub struct StorageTuning {
     pub reserve_mib: u64,
     /// MiB per second that the scrub reads at most. 0 turns it off. Default: 4.
     pub scrub_mib: u64,
+    /// Maximum size of the file with the views of one namespace, in MiB. Default: 4,096.
+    pub views_mib: u64,
     /// Whether a start verifies the state store. Without that, a node serves damaged data. Default: true.
     pub verify: bool,
 }
@@ -247,6 +249,7 @@ impl Default for StorageTuning {
             engine: StorageEngine::Auto,
             reserve_mib: 512,
             scrub_mib: 4,
+            views_mib: 4096,
             verify: true,
         }
     }
@@ -294,6 +297,7 @@ impl Tuning {
             ("storage.log-mib", &mut self.storage.log_mib, 64, 1 << 20),
             ("storage.reserve-mib", &mut self.storage.reserve_mib, 0, 1 << 20),
             ("storage.scrub-mib", &mut self.storage.scrub_mib, 0, 1 << 20),
+            ("storage.views-mib", &mut self.storage.views_mib, 1, 1 << 20),
             (
                 "cluster.replace-after-s",
                 &mut self.cluster.replace_after_s,

@@ -63,6 +63,7 @@ use crate::replicas::backup::Backups;
 use crate::replicas::checkpoint::Checkpoints;
 use crate::replicas::purge::Purges;
 use crate::replicas::unopened::Unopened;
+use crate::replicas::views::{self, NodeViews};
 use crate::rpc::local::LocalDispatcher;
 use crate::rpc::{Dispatcher, Here};
 use crate::telemetry::scrape::Metrics;
@@ -161,6 +162,7 @@ impl Node {
         {
             agreed.compare_with_disk(written);
         }
+        let folder_of_views = platform.store.is_none().then(|| config.data_dir.join("views"));
         let (storage, driver) = open_storage(&config, tuning, platform.store).await?;
         let mut identity = Identity::load(&storage, config.node, &rng)?;
         if config.cluster.bootstrap && identity.cluster.is_none() {
@@ -311,6 +313,19 @@ impl Node {
             Vec::new(),
         );
         dispatcher.put_router(router.clone());
+        let for_views = views::Parts {
+            node: config.node,
+            router: router.clone(),
+            transport: transport.clone(),
+            control: control.clone(),
+            tasks: work.clone(),
+            disk: storage.condition().clone(),
+            folder: folder_of_views,
+            bytes_max: tuning.storage.views_mib << 20,
+        };
+        // Before the runners, whose built-in actor takes all other names with its prefix.
+        let (views, registry) = NodeViews::start(for_views, registry);
+        dispatcher.put_views(Arc::<NodeViews>::downgrade(&views));
         let for_runners = clinch_runner::Parts {
             node: config.node,
             region: config.region,
@@ -393,6 +408,7 @@ impl Node {
             router,
             registry,
             runners,
+            views,
             control: control.clone(),
             owners,
             tokens,

@@ -12,7 +12,7 @@ use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, openat, statat};
 use rustix::process::geteuid;
 
 /// The files and folders of a node, each also with [`EXTENSIONS`]. Its data directory may have others, such as root's certificates.
-const OF_NODE: [&str; 12] = [
+const OF_NODE: [&str; 13] = [
     "disk-test",
     "diverged",
     "layout",
@@ -25,6 +25,7 @@ const OF_NODE: [&str; 12] = [
     "snap",
     "state",
     "superseded",
+    "views",
 ];
 
 /// Those of the files of a node, without a number at their end.

@@ -19,6 +19,7 @@ mod split;
 mod step_aside;
 pub(crate) mod unopened;
 mod usage;
+pub(crate) mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;

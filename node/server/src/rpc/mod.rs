@@ -49,7 +49,7 @@ use verify::Verifier;
 /// Timeout of a call from the network whose caller sets no deadline.
 const DEADLINE_DEFAULT: Duration = Duration::from_secs(70);
 
-/// Answers other nodes about the copies of namespaces, or for backups.
+/// Answers other nodes about the copies of namespaces, about views, or for backups.
 pub(crate) trait Service: Send + Sync {
     /// Answers a small request.
     fn request(&self, inbound: Inbound);
@@ -91,6 +91,7 @@ struct Parts {
     verifier: Option<Arc<Verifier>>,
     copies: Option<Weak<dyn Service>>,
     backups: Option<Weak<dyn Service>>,
+    views: Option<Weak<dyn Service>>,
     recovery: Option<mpsc::Sender<Inbound>>,
     /// Whether the node has stopped.
     is_closed: bool,
@@ -171,6 +172,10 @@ impl Dispatcher {
 
     pub(crate) fn put_backups(&self, backups: Weak<dyn Service>) {
         self.change(|parts| parts.backups = Some(backups.clone()));
+    }
+
+    pub(crate) fn put_views(&self, views: Weak<dyn Service>) {
+        self.change(|parts| parts.views = Some(views.clone()));
     }
 
     /// The requests of the kind `RECOVER` from now on.
@@ -332,10 +337,10 @@ impl Dispatcher {
 
     fn service(&self, kind: u8) -> Option<Arc<dyn Service>> {
         let parts = self.parts.load();
-        let service = if kind == kinds::BACKUP {
-            &parts.backups
-        } else {
-            &parts.copies
+        let service = match kind {
+            kinds::BACKUP => &parts.backups,
+            kinds::VIEW_FILES => &parts.views,
+            _ => &parts.copies,
         };
         service.as_ref()?.upgrade()
     }
@@ -433,7 +438,7 @@ impl Handler for Dispatcher {
                 None => refuse_while_starting(inbound),
             },
             kind::HOME => regions::share_home(self.parts.load().router.as_ref(), inbound),
-            kinds::COPY_AGES | kinds::DISCARD | kinds::SWITCH | kinds::BACKUP => {
+            kinds::COPY_AGES | kinds::DISCARD | kinds::SWITCH | kinds::BACKUP | kinds::VIEW_FILES => {
                 match self.service(inbound.kind) {
                     Some(service) => service.request(inbound),
                     None => refuse_while_starting(inbound),

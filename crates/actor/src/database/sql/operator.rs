@@ -5,7 +5,7 @@ use clinch_sql::{EachRow, Ran, check_result};
 use clinch_types::{group, limits};
 use serde::Serialize;
 
-use crate::database::SqlStatement;
+use crate::database::{SqlStatement, distinct};
 use crate::{Error, encode};
 
 /// The answer to an operator.
@@ -64,14 +64,4 @@ impl SqlStatement {
             changes: ran.changed,
         })
     }
-}
-
-/// Adds its position to each name that an earlier column has, because a map has each key once.
-pub(super) fn distinct(mut names: Vec<String>) -> Vec<String> {
-    for at in 0..names.len() {
-        while names[..at].contains(&names[at]) {
-            names[at] += &format!(":{}", at + 1);
-        }
-    }
-    names
 }

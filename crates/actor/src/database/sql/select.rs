@@ -14,8 +14,8 @@ use clinch_types::{ActorError, WallMs};
 use parking_lot::Mutex;
 
 use super::GROUP;
-use super::operator::distinct;
 use crate::Error;
+use crate::database::distinct;
 use crate::stored::{Selected, StoredPages, Surroundings};
 
 /// Bytes of the pages that a statement may read.

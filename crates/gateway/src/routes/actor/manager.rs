@@ -10,7 +10,7 @@ use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clinch_runner::{HostedActor, OnDestroy, Runners, UnknownPools};
-use clinch_types::hosted::{POOLS, is_hosted, shown_name};
+use clinch_types::hosted::{is_built_in, is_hosted, shown_name};
 use clinch_types::{
     ActorId, ActorInfo, ActorStatus, ActorView, CallError, CallOp, CallReply, Key, Target, code, group,
     limits,
@@ -161,7 +161,7 @@ pub(crate) async fn list(gateway: &Gateway, request: &RouteRequest) -> Result<Re
                 ..query.listing()
             })
             .await?;
-        found.actors.retain(|actor| actor.info.name != POOLS);
+        found.actors.retain(|actor| !is_built_in(&actor.info.name));
         return Ok(page(gateway, request, &found));
     }
     let name = query

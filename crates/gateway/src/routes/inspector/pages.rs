@@ -65,6 +65,7 @@ const MODULES: &[(&str, &str)] = modules![
     "states",
     "theme",
     "turns",
+    "views",
     "workflows",
 ];
 

@@ -255,7 +255,7 @@ impl Fold {
         let (created, name) = (record.created, Name::of(record));
         let is_wanted = match &self.scope {
             Scope::Names(names) => names.contains(&keyed_part(&name)),
-            Scope::Namespace(wanted) => name.namespace == *wanted && name.actor_type != hosted::POOLS,
+            Scope::Namespace(wanted) => name.namespace == *wanted && !hosted::is_built_in(&name.actor_type),
         };
         if is_wanted && !self.types.contains(&name.actor_type) {
             self.types.insert(name.actor_type.clone());

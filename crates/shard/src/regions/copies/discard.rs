@@ -247,8 +247,8 @@ impl Copies<'_> {
             return Ok(false);
         };
         let record: ActorRecord = codec::decode(&record).map_err(io::Error::other)?;
-        // No image has the pools of runners.
-        let stays = record.name == clinch_types::hosted::POOLS && self.is_replaced(namespace);
+        // No image has the pools of runners, or the views.
+        let stays = clinch_types::hosted::is_built_in(&record.name) && self.is_replaced(namespace);
         Ok(record.namespace == namespace && !stays)
     }
 

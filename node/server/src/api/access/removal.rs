@@ -72,7 +72,7 @@ impl NodeBackend {
                 for actor in page
                     .actors
                     .iter()
-                    .filter(|actor| actor.info.name != hosted::POOLS)
+                    .filter(|actor| !hosted::is_built_in(&actor.info.name))
                 {
                     *actors
                         .entry(hosted::shown_name(&actor.info.name).to_owned())

@@ -155,7 +155,10 @@ async fn has_actors(node: &NodeBackend, namespace: &str) -> Result<bool, CallErr
                 ..ListQuery::default()
             })
             .await?;
-        let has_some = page.actors.iter().any(|actor| actor.info.name != hosted::POOLS);
+        let has_some = page
+            .actors
+            .iter()
+            .any(|actor| !hosted::is_built_in(&actor.info.name));
         if has_some || page.cursor.is_none() {
             return Ok(has_some);
         }

@@ -54,6 +54,9 @@ pub struct ClusterStatus {
     pub paused: clinch_shard::overview::CannotWake,
     /// The actors that have failed lately, and the stuck turns.
     pub troubles: clinch_actor::trouble::Report,
+    /// Each view on each node.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub views: Vec<clinch_types::view::ViewStatus>,
     /// Why replicas of this node do not take part yet.
     pub problem: Option<String>,
     /// Names a replica of this region that cannot confirm a write now.

@@ -9,6 +9,7 @@ mod actors;
 mod cluster;
 mod copies;
 mod storage;
+mod views;
 
 pub use clinch_gateway::model::*;
 
@@ -17,6 +18,7 @@ pub use self::actors::*;
 pub use self::cluster::*;
 pub use self::copies::*;
 pub use self::storage::*;
+pub use self::views::*;
 
 #[cfg(test)]
 mod tests {

@@ -12,6 +12,7 @@ mod releases;
 mod report;
 mod stopping;
 mod traffic;
+pub(super) mod views;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -55,6 +56,7 @@ pub(crate) struct Others {
     cannot_wake: CannotWake,
     paused: CannotWake,
     troubles: clinch_actor::trouble::Report,
+    views: Vec<clinch_types::view::ViewStatus>,
 }
 
 impl NodeBackend {
@@ -206,6 +208,7 @@ impl NodeBackend {
         );
         text += &scrape::gauge(scrape::DISK_FREE, volume.free as usize);
         text += &scrape::gauge(scrape::DISK_SIZE, volume.size as usize);
+        text += &views::gauges(&self.views.statuses());
         let (runners, hosted) = self.runners.load();
         text += &scrape::gauge(scrape::RUNNERS, runners);
         text += &scrape::gauge(scrape::HOSTED_ACTORS, hosted);

@@ -11,6 +11,7 @@ use serde_json::Value;
 
 pub use super::actor_notes::of_actors;
 pub use super::layout::of_layout;
+pub use super::views::sum_of_views;
 use crate::api::access::certificates::WARNING_DAYS;
 use crate::api::model::{ClusterStatus, NodeStatus, RegionStatus, SeenStage, SeenState, ShardStatus};
 use crate::control::{REACH_ADVICE, majority_advice, nodes_that};
@@ -91,6 +92,7 @@ pub(crate) fn listed(cluster: &ClusterStatus) -> Vec<Note> {
     notes.extend(of_certificates(cluster));
     notes.extend(cannot_wake(cluster));
     notes.extend(of_actors(cluster));
+    notes.extend(super::views::of_views(cluster));
     notes.extend(paused(cluster));
     notes.extend(
         cluster

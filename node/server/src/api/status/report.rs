@@ -20,6 +20,7 @@ impl NodeBackend {
         let cannot_wake = self.others.lock().cannot_wake.clone();
         let paused = self.others.lock().paused.clone();
         let troubles = self.others.lock().troubles.clone();
+        let views = self.others.lock().views.clone();
         Some(ClusterStatus {
             node: self.node,
             engine: self.engine.map(|engine| engine.to_string()),
@@ -52,6 +53,7 @@ impl NodeBackend {
             degraded: self.degraded(state),
             paused,
             troubles,
+            views,
             problem: self.raft.doubts().explanation(),
         })
     }

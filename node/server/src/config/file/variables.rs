@@ -68,6 +68,7 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
     ("storage.log-mib", Kind::Number),
     ("storage.reserve-mib", Kind::Number),
     ("storage.scrub-mib", Kind::Number),
+    ("storage.views-mib", Kind::Number),
     ("storage.verify", Kind::Flag),
     ("storage.engine", Kind::Word),
     ("cluster.replace-after-s", Kind::Number),

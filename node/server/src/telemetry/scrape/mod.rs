@@ -13,7 +13,8 @@ use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle, 
 pub(crate) use self::actors::of_actors;
 pub(crate) use self::names::{
     AUTOMATIC_BACKUPS, CERTIFICATE_END, DISK_FREE, DISK_SIZE, HOSTED_ACTORS, LAST_BACKUP, NODE_PROBLEM,
-    NODES, NODES_DOWN, QUIET, READY, RUNNERS, SHARDS, SHARDS_WITHOUT_OWNER,
+    NODES, NODES_DOWN, QUIET, READY, RUNNERS, SHARDS, SHARDS_WITHOUT_OWNER, VIEW_BYTES, VIEW_LAG,
+    VIEW_UNREADABLE,
 };
 use self::names::{COUNTERS, Computed, GAUGES, HISTOGRAMS};
 

@@ -95,6 +95,18 @@ pub(crate) const QUIET: Computed = (
 );
 pub(crate) const NODES: Computed = ("clinch_nodes", "Members of the cluster.");
 pub(crate) const NODES_DOWN: Computed = ("clinch_nodes_down", "Members of the cluster that do not answer.");
+pub(crate) const VIEW_LAG: Computed = (
+    "clinch_view_lag_seconds",
+    "The longest time since a view on this node was current.",
+);
+pub(crate) const VIEW_UNREADABLE: Computed = (
+    "clinch_view_unreadable_actors",
+    "Actors that the views on this node lack, because they cannot be read.",
+);
+pub(crate) const VIEW_BYTES: Computed = (
+    "clinch_view_bytes",
+    "Size of the files of the views on this node.",
+);
 pub(crate) const RUNNERS: Computed = (
     "clinch_runners",
     "Runners of TypeScript actors that are connected to this node.",

@@ -8,9 +8,10 @@ import { Refusal, session } from "./js/gateway.js";
 import { overviewPage } from "./js/overview.js";
 import { failed, loading } from "./js/states.js";
 import { offerThemes } from "./js/theme.js";
+import { viewsPage } from "./js/views.js";
 
 /** @type {Record<string, (route: import("./js/types.js").Route) => Promise<Node[]>>} */
-const pages = { overview: overviewPage, actors: actorsPage, actor: actorPage, cluster: clusterPage };
+const pages = { overview: overviewPage, actors: actorsPage, actor: actorPage, views: viewsPage, cluster: clusterPage };
 /** A page that comes sooner replaces the last one without a loading state between them. */
 const LOADING_AFTER_MS = 200;
 const main = one("main");

@@ -12,7 +12,7 @@ const SHOWN = 1000;
  * A value of SQL. The gateway writes large integers and bytes as a marker and a text.
  * @param {unknown} value
  */
-function cell(value) {
+export function cell(value) {
 	if (value === null) return faint(code("NULL"));
 	if (!Array.isArray(value) || typeof value[1] !== "string") return code(plain(value));
 	if (value[0] === "$BigInt") return code(value[1]);

@@ -1,0 +1,280 @@
+//! The views of this node: a file for each namespace of whose built-in actor it has a replica.
+//!
+//! Invariant: a file is only a copy. No turn waits for it, and it may be deleted at any time.
+//!
+//! - `actor`: the definitions;
+//! - `keeper`: the file of one namespace, from its creation to its deletion;
+//! - `follower`: the feed of one view;
+//! - `query`: when a file may answer.
+//!
+//! Not here: the tables (`clinch-sql`), the typed interface (`clinch-actor`), the routes (`api`).
+
+mod actor;
+mod follower;
+mod keeper;
+mod query;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use ciborium::Value;
+use clinch_actor::views::{Selection, pack, unpack};
+use clinch_actor::{Any, Registry};
+use clinch_client::Router;
+use clinch_raft::{kinds, respond};
+use clinch_seams::Tasks;
+use clinch_storage::DiskCondition;
+use clinch_transport::{Class, Inbound, InboundExchange, Transport};
+use clinch_types::view::{Select, ViewStatus};
+use clinch_types::{ActorError, NodeId, code, codec, group, hosted};
+use data_encoding::HEXLOWER;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+
+use self::keeper::Keeper;
+use self::query::Query;
+use crate::control::Control;
+use crate::rpc::Service;
+
+/// Queries that run at once.
+const READERS: usize = 4;
+/// Timeouts of a question to another node.
+const ANSWER_MAX: Duration = Duration::from_millis(500);
+const SELECT_MAX: Duration = Duration::from_secs(18);
+
+/// The JSON of each definition, by the name of its view.
+type Definitions = BTreeMap<String, String>;
+
+/// What views need of their node.
+pub(crate) struct Parts {
+    pub(crate) node: NodeId,
+    pub(crate) router: Router,
+    pub(crate) transport: Transport,
+    pub(crate) control: Control,
+    pub(crate) tasks: Tasks,
+    pub(crate) disk: Arc<DiskCondition>,
+    /// `None` in a simulation, whose views are in memory.
+    pub(crate) folder: Option<PathBuf>,
+    pub(crate) bytes_max: u64,
+}
+
+/// A request of another node.
+#[derive(Serialize, Deserialize)]
+enum Ask {
+    /// Keep the file of this namespace.
+    Keep(String),
+    /// Answer a query in this namespace, if the views are ready for it.
+    Select(String, Definitions, Select),
+    /// Say how far each view is.
+    Status,
+}
+
+pub(crate) struct NodeViews {
+    me: Weak<Self>,
+    parts: Parts,
+    keepers: Mutex<BTreeMap<String, Arc<Keeper>>>,
+    tickets: AtomicU64,
+    readers: Arc<Semaphore>,
+}
+
+fn unavailable(text: String) -> ActorError {
+    ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, text)
+}
+
+impl NodeViews {
+    /// Goes on with the files that are there. Also returns the registry with the built-in actor.
+    pub(crate) fn start(parts: Parts, registry: Registry) -> (Arc<Self>, Registry) {
+        let views = Arc::new_cyclic(|me| Self {
+            me: me.clone(),
+            parts,
+            keepers: Mutex::default(),
+            tickets: AtomicU64::new(1),
+            readers: Arc::new(Semaphore::new(READERS)),
+        });
+        let folder = views
+            .parts
+            .folder
+            .as_ref()
+            .and_then(|folder| folder.read_dir().ok());
+        for file in folder.into_iter().flatten().flatten() {
+            let name = file.file_name().to_string_lossy().into_owned();
+            let bytes = name
+                .split('.')
+                .next()
+                .and_then(|hex| HEXLOWER.decode(hex.as_bytes()).ok());
+            if let Some(namespace) = bytes.and_then(|bytes| String::from_utf8(bytes).ok()) {
+                views.keep(&namespace, None);
+            }
+        }
+        let registry = registry.built_in::<actor::Catalogue>(hosted::VIEWS);
+        let registry = registry.data(views.me.clone());
+        (views, registry)
+    }
+
+    /// A number that is higher than all earlier ones. Unlike times, two are never equal.
+    fn ticket(&self) -> u64 {
+        self.tickets.fetch_add(1, Ordering::Relaxed)
+    }
+
+    fn path_of(&self, namespace: &str) -> Option<PathBuf> {
+        let name = format!("{}.db", HEXLOWER.encode(namespace.as_bytes()));
+        Some(self.parts.folder.as_ref()?.join(name))
+    }
+
+    /// Runs SQLite on a thread.
+    async fn on_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, ActorError> + Send + 'static,
+    ) -> Result<T, ActorError> {
+        if self.parts.folder.is_none() {
+            return work();
+        }
+        let ended = self.parts.tasks.tracker().spawn_blocking(work).await;
+        ended.unwrap_or_else(|error| Err(unavailable(format!("the thread of a view has ended: {error}"))))
+    }
+
+    /// Views stop while turns still have as much room as the reserve.
+    fn check_disk(&self) -> Result<(), ActorError> {
+        let (node, volume, least) = (
+            self.parts.node,
+            self.parts.disk.volume(),
+            2 * self.parts.disk.reserve(),
+        );
+        if self.parts.folder.is_none() || volume.size == 0 || volume.free >= least {
+            return Ok(());
+        }
+        let text = format!(
+            "the disk of node {node} has less than {} MiB free, twice `storage.reserve-mib`, so its views have stopped: enlarge it, or \
+             remove one with `clinch views rm`",
+            least >> 20
+        );
+        Err(ActorError::new("storage", code::FULL, text))
+    }
+
+    /// The keeper of a namespace, which is started if there is none. A turn of the built-in actor passes its definitions.
+    fn keep(&self, namespace: &str, definitions: Option<&Definitions>) -> Arc<Keeper> {
+        let mut keepers = self.keepers.lock();
+        let keeper = keepers.entry(namespace.to_owned()).or_insert_with(|| {
+            let keeper = Arc::new(Keeper::new(self.parts.node, namespace));
+            if let Some(node) = self.me.upgrade() {
+                self.parts
+                    .tasks
+                    .spawn_until_stop(Box::pin(keeper.clone().run(node)));
+            }
+            keeper
+        });
+        if let Some(definitions) = definitions {
+            keeper.offer(self.ticket(), definitions);
+        }
+        keeper.clone()
+    }
+
+    /// `None` if the node does not answer, or cannot do it.
+    async fn ask<T: DeserializeOwned>(&self, node: NodeId, ask: &Ask, timeout: Duration) -> Option<T> {
+        let transport = &self.parts.transport;
+        let answer = transport.call(node, Class::Action, kinds::VIEW_FILES, pack(ask).into(), timeout);
+        let bytes: Vec<u8> = codec::decode(&answer.await.ok()?).ok()?;
+        unpack(Any(Value::Bytes(bytes))).ok()
+    }
+
+    /// Answers as the owner. While its own file is behind, another replica may have one that is not.
+    async fn select(
+        &self,
+        namespace: &str,
+        definitions: &Definitions,
+        select: Select,
+    ) -> Result<Selection, ActorError> {
+        let keeper = self.keep(namespace, Some(definitions));
+        let query = Query::new(self, &keeper, definitions, select.clone())?;
+        if !query.is_nearly_ready() {
+            let ask = Ask::Select(namespace.to_owned(), definitions.clone(), select);
+            for node in keeper.peers(self) {
+                if let Some(selection) = self.ask::<Selection>(node, &ask, SELECT_MAX).await {
+                    return Ok(selection);
+                }
+            }
+        }
+        query.run().await
+    }
+
+    /// The bytes of the answer to another node.
+    async fn answer(&self, ask: Ask) -> Option<Vec<u8>> {
+        match ask {
+            Ask::Keep(namespace) => {
+                self.keep(&namespace, None);
+                None
+            }
+            Ask::Select(namespace, definitions, select) => {
+                let keeper = self.keepers.lock().get(&namespace).cloned()?;
+                let query = Query::new(self, &keeper, &definitions, select).ok();
+                let selection = query.filter(Query::is_nearly_ready)?.run().await.ok()?;
+                Some(pack(&selection))
+            }
+            Ask::Status => Some(pack(&self.statuses())),
+        }
+    }
+
+    /// Those of the views on this node.
+    pub(crate) fn statuses(&self) -> Vec<ViewStatus> {
+        self.keepers
+            .lock()
+            .values()
+            .flat_map(|keeper| keeper.statuses())
+            .collect()
+    }
+
+    /// Those on all nodes. A node that is late adds none.
+    pub(crate) async fn all_statuses(&self) -> Vec<ViewStatus> {
+        let Some(state) = self
+            .parts
+            .control
+            .state()
+            .filter(|state| state.layouts.is_newest())
+        else {
+            return Vec::new();
+        };
+        let others = Vec::from_iter(
+            state
+                .real_nodes()
+                .map(|node| node.id)
+                .filter(|node| self.is_peer(*node)),
+        );
+        let (ask, mut asked) = (Ask::Status, Vec::new());
+        for node in others {
+            asked.push(self.ask::<Vec<ViewStatus>>(node, &ask, ANSWER_MAX));
+        }
+        let answers = join_all(asked).await;
+        answers
+            .into_iter()
+            .flatten()
+            .flatten()
+            .chain(self.statuses())
+            .collect()
+    }
+
+    /// Whether it is another node that this one reaches.
+    fn is_peer(&self, node: NodeId) -> bool {
+        node != self.parts.node && self.parts.transport.is_up(node)
+    }
+}
+
+impl Service for NodeViews {
+    fn request(&self, inbound: Inbound) {
+        // A request that is dropped is refused.
+        let ask = unpack::<Ask>(Any(Value::Bytes(inbound.body.to_vec())));
+        if let (Some(node), Ok(ask)) = (self.me.upgrade(), ask) {
+            self.parts.tasks.spawn_until_stop(async move {
+                let answer = Box::pin(node.answer(ask)).await.unwrap_or_default();
+                respond(inbound, &answer);
+            });
+        }
+    }
+
+    fn exchange(&self, _: InboundExchange) {}
+}
