@@ -31,7 +31,7 @@ const fn bug(name: &'static str, what: &'static str) -> Bug {
 }
 
 /// All planted bugs.
-pub const BUGS: [Bug; 98] = [
+pub const BUGS: [Bug; 99] = [
     bug(
         "stale-read",
         "reads are answered without a lease or a round of the quorum",
@@ -254,6 +254,10 @@ pub const BUGS: [Bug; 98] = [
     bug(
         "seen-is-after",
         "a cursor remembers only the entries that were delivered, not those that a read has shown",
+    ),
+    bug(
+        "joins-running-round",
+        "a query of a view takes a round that had begun before it arrived",
     ),
     bug(
         "follow-unconfirmed",

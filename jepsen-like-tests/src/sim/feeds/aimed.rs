@@ -1,4 +1,4 @@
-//! Small clusters of their own, with two faults that a random run hardly aims at a feed.
+//! Small clusters of their own, with what a random run hardly aims at a feed or a view.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use clinch::simulate::{Simulate as _, Simulation};
 use parking_lot::Mutex;
 
 use super::table::{self, Facts, Table};
-use super::{AT_REST, OF_PAGES, PREFIX, are_on, query};
+use super::{AT_REST, OF_PAGES, PREFIX, are_on, query, views};
 use crate::sim::run::RECOVERY_MAX;
 use crate::sim::{Broken, Options};
 
@@ -21,7 +21,7 @@ pub(in crate::sim) fn broken(options: &Options) -> Option<Broken> {
         _ if !are_on(options) => return None,
         0 => (AT_REST, lost_write(seed)),
         1 => (OF_PAGES, replaced_owner(seed)),
-        _ => return None,
+        _ => (views::LAW, queries_during_rounds(seed)),
     };
     Some(Broken {
         law: law.into(),
@@ -99,5 +99,31 @@ fn replaced_owner(seed: u64) -> anyhow::Result<()> {
         sim.settle(RECOVERY_MAX)?;
     }
     let problem = bed.facts.lock().problems.pop();
+    problem.map_or(Ok(()), |problem| Err(anyhow::Error::msg(problem)))
+}
+
+/// Some clients write and then query without a pause. So a query arrives during a round that has read its shard before its write.
+fn queries_during_rounds(seed: u64) -> anyhow::Result<()> {
+    let mut sim = actors::registry().simulate(seed).nodes(3).shards(4).start()?;
+    let (cluster, facts) = (cluster_of(&sim, 0)?, Arc::<Mutex<Facts>>::default());
+    let noted = facts.clone();
+    let clients = async move {
+        views::create(&cluster).await?;
+        let client = |number: u64| {
+            let (cluster, facts) = (cluster.clone(), facts.clone());
+            async move {
+                for round in 0..10 {
+                    tokio::time::sleep(Duration::from_millis((number + round) % 3)).await;
+                    table::increment(&cluster, &facts, &format!("{PREFIX}{number}")).await?;
+                    views::query(&cluster, &facts).await?;
+                }
+                Ok::<(), clinch::Error>(())
+            }
+        };
+        let all = Vec::from_iter((0..8).map(client));
+        futures_util::future::try_join_all(all).await.map(drop)
+    };
+    sim.wait(sim.machine(0), clients)??;
+    let problem = noted.lock().of_views.pop();
     problem.map_or(Ok(()), |problem| Err(anyhow::Error::msg(problem)))
 }

@@ -2,10 +2,11 @@
 //!
 //! A61: after healing, each consumer equals a search, also after a promotion. So nothing is left of a destroyed actor.
 //! A62: the laws of each page (`table`). That calls succeed beside a stalled consumer is A13.
-//! Not here: faults that are aimed at a feed (`aimed`).
+//! Not here: faults that are aimed at a feed (`aimed`), the law of views (`views`).
 
 mod aimed;
 mod table;
+mod views;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +33,8 @@ const LASTING: u64 = 8;
 /// Most pages of a consumer before it goes to another node.
 const PAGES_MAX: usize = 6;
 /// The planted bugs that only these laws notice.
-const BUGS: [&str; 8] = [
+const BUGS: [&str; 9] = [
+    "joins-running-round",
     "gap-without-walk",
     "split-drops-ids",
     "seen-is-after",
@@ -71,6 +73,8 @@ pub(super) struct Feeds {
     facts: Arc<Mutex<Facts>>,
     consumers: Vec<Consumer>,
     writers: Vec<JoinHandle<()>>,
+    /// Whether clients query a view, until it is compared.
+    has_view: bool,
 }
 
 impl Feeds {
@@ -92,6 +96,7 @@ impl Feeds {
             facts: Arc::default(),
             consumers: consumers.filter(|_| are_on(options)).collect(),
             writers: Vec::new(),
+            has_view: are_on(options),
         }
     }
 
@@ -111,6 +116,16 @@ impl Feeds {
             let life = live(node.cluster().clone(), self.facts.clone(), key, is_destroyed);
             let machine = sim.machine(through);
             self.writers.extend(sim.world().spawn(machine, life));
+        }
+        let through = self.rng.random_range(0..sim.len());
+        if let Some(node) = sim.node(through) {
+            let (key, removes) = (
+                format!("{PREFIX}{}", self.rng.random_range(0..LASTING)),
+                self.rng.random_bool(0.02),
+            );
+            let visit = views::visit(node.cluster().clone(), self.facts.clone(), key, removes);
+            let machine = sim.machine(through);
+            self.writers.extend(sim.world().spawn(machine, visit));
         }
         for consumer in &mut self.consumers {
             if sim.now() < consumer.stalls_until
@@ -135,7 +150,7 @@ impl Feeds {
     }
 
     /// A61, and what the pages have broken. Needs a cluster without faults.
-    pub(super) fn compare(&self, sim: &mut Simulation, broken: &mut Vec<Broken>) -> anyhow::Result<()> {
+    pub(super) fn compare(&mut self, sim: &mut Simulation, broken: &mut Vec<Broken>) -> anyhow::Result<()> {
         if !broken.is_empty() {
             return Ok(());
         }
@@ -158,6 +173,16 @@ impl Feeds {
             broken.extend(compared.err().map(|error| Broken {
                 law: AT_REST.into(),
                 text: format!("{error:#}"),
+            }));
+        }
+        if std::mem::take(&mut self.has_view) {
+            let facts = self.facts.clone();
+            let compared = sim.run(|cluster| async move { views::compare(&cluster, &facts).await })?;
+            let noted = self.facts.lock().of_views.drain(..).next();
+            let text = noted.or(compared.err().map(|error| format!("{error:#}")));
+            broken.extend(text.map(|text| Broken {
+                law: views::LAW.into(),
+                text,
             }));
         }
         let problems = std::mem::take(&mut self.facts.lock().problems);

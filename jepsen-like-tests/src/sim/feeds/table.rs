@@ -31,6 +31,32 @@ pub(super) struct Facts {
     pub(super) destroyed: BTreeSet<String>,
     /// What pages have broken.
     pub(super) problems: Vec<String>,
+    /// What queries of views have broken.
+    pub(super) of_views: Vec<String>,
+}
+
+impl Facts {
+    /// `earlier` is what was known when a view was asked for these counts.
+    pub(super) fn check_query(&self, earlier: &Self, counts: &BTreeMap<String, i64>) -> anyhow::Result<()> {
+        for (key, count) in counts {
+            ensure!(
+                Some(count) <= self.tried.get(key),
+                "{key} has never had the count {count}"
+            );
+            ensure!(
+                !earlier.destroyed.contains(key),
+                "{key} was destroyed before a query, which finds it"
+            );
+        }
+        for (key, count) in &earlier.acknowledged {
+            let has = counts.get(key);
+            ensure!(
+                has >= Some(count) || self.doomed.contains(key),
+                "{key} has answered {count} before a query, which finds {has:?}"
+            );
+        }
+        Ok(())
+    }
 }
 
 pub(super) async fn increment(cluster: &Cluster, facts: &Mutex<Facts>, key: &str) -> Result<(), Error> {
