@@ -7,11 +7,9 @@
 //! | `rate_limiter` | an actor for each tenant, whose latest changes may be lost |
 //! | `job_queue` | a durable queue, workers, retries, senders that wait |
 //! | `order` | a workflow: steps with retries, a wait for an approval, and undoing |
-//! | `coordinator` | one actor that creates and lists others |
 //! | `fan_out` | distributing work over actors and combining the results |
 //! | `game_room` | a tick loop, and players who receive only events near them |
 //! | `tenant` | an SQLite database in each actor |
-//! | `mirror_sqlite` | every change of the state in an external database, in order and once |
 //! | `axum_app` | a node inside a web application |
 //! | `own_routes` | all commands of `clinch`, with an asynchronous set-up and HTTP routes of the program |
 //! | `chat` | a chat room in a browser page: raw HTTP and raw WebSockets of one actor |
@@ -59,6 +57,8 @@ mod guides {
     struct Raw;
     #[doc = include_str!("../../docs/guide/find.md")]
     struct Find;
+    #[doc = include_str!("../../docs/guide/views.md")]
+    struct Views;
     #[doc = include_str!("../../docs/guide/changes.md")]
     struct Changes;
     #[doc = include_str!("../../docs/guide/connections.md")]

@@ -85,11 +85,6 @@ async fn orders_are_shipped_or_undone() {
 }
 
 #[tokio::test]
-async fn the_coordinator_makes_its_rooms() {
-    assert_eq!(says_alone("coordinator").await, "general, random\nmessages: 2\n");
-}
-
-#[tokio::test]
 async fn counts_are_gathered_from_all_parts() {
     assert_eq!(says_alone("fan_out").await, "11 words\nmost frequent: the (3)\n");
 }
@@ -106,11 +101,6 @@ async fn players_get_only_nearby_events() {
     let told = says_alone("game_room").await;
     let expected = "bob sees ann, then bob\ncy sees cy\ncy watches the middle and sees ann\n";
     assert!(told.ends_with(expected), "{told}");
-}
-
-#[tokio::test]
-async fn the_mirror_has_every_change() {
-    assert_eq!(says_alone("mirror_sqlite").await, "mirrored: 110\n");
 }
 
 #[tokio::test]
