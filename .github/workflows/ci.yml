@@ -66,4 +66,4 @@ jobs:
         run: sudo apt-get update && sudo apt-get install --yes musl-tools
       - run: |
           rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target "$CARGO_BUILD_TARGET"
-          cargo check --locked --bin clinch --features otlp,s3,sql
+          cargo check --locked --bin clinch --features otlp,postgres,s3,sql

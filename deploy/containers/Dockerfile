@@ -8,7 +8,7 @@ COPY . .
 # For `--version`: --build-arg BUILD_CLINCH_COMMIT=$(git rev-parse HEAD)
 ARG BUILD_CLINCH_COMMIT
 ARG PROFILE
-RUN cargo build --locked --profile "$PROFILE" --bin clinch --features otlp,s3,sql
+RUN cargo build --locked --profile "$PROFILE" --bin clinch --features otlp,postgres,s3,sql
 
 FROM debian:bookworm-slim
 # The roots are for serverless runners and S3 at https addresses.

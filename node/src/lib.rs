@@ -42,6 +42,7 @@
 //! | `typescript` | TypeScript types of Rust actors for the npm client, and the command `typescript` |
 //! | `sql` | an SQLite database in each actor that asks for one: `c.sql()`; also [`Views`] |
 //! | `s3` | backups in S3-compatible object stores |
+//! | `postgres` | `actors find --follow --into`, which keeps a table in PostgreSQL current |
 //! | `otlp` | the module `otlp`, which sends spans of turns to an OpenTelemetry collector |
 //! | `simulate` | the module `simulate`: whole clusters in one thread of virtual time, for tests |
 //!

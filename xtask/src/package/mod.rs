@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::{book, run};
 
 /// The features of the packaged program, beside the default ones.
-const FEATURES: &str = "otlp,s3,sql";
+const FEATURES: &str = "otlp,postgres,s3,sql";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The licence of the C library in a static program.
 const MUSL_NOTICE: &str = "/usr/share/doc/musl/copyright";

@@ -16,6 +16,7 @@ use crate::exit::{Failure, Outcome};
     Examples:\n  clinch actors find order --where status=open --where 'total>100' --fields total\n  \
     clinch actors find order --key-prefix acme/ --count\n  \
     clinch actors find order --fields . --follow --cursor-file orders.cursor\n  \
+    clinch actors find order --fields . --follow --into orders\n  \
     clinch actors find tenant --sql 'SELECT balance FROM credits WHERE balance < ?' --args '[10]'"
 )]
 pub(crate) struct Args {

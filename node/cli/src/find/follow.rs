@@ -18,8 +18,8 @@ use super::Search;
 use crate::exit::{Failure, Outcome};
 use crate::terminal::say;
 
-/// The pause before a gateway is asked again.
-const AGAIN: Duration = Duration::from_secs(1);
+/// The pause before a server is asked again.
+pub(super) const AGAIN: Duration = Duration::from_secs(1);
 
 /// The arguments of a feed.
 #[derive(Debug, clap::Args)]
@@ -30,6 +30,14 @@ pub(super) struct Follow {
     /// Go on at the cursor in this file, and store each new one there
     #[arg(long, value_name = "FILE", requires = "follow")]
     cursor_file: Option<PathBuf>,
+    /// Keep this table current, in the PostgreSQL database of the variable CLINCH_POSTGRES_URL
+    #[arg(
+        long,
+        value_name = "TABLE",
+        requires = "follow",
+        conflicts_with = "cursor_file"
+    )]
+    into: Option<String>,
     /// Ignore the stored cursor, and replace all rows
     #[arg(long, requires = "follow")]
     restart: bool,
@@ -63,11 +71,16 @@ impl Pages {
         })
     }
 
-    /// The page after a cursor. It waits for a gateway that has gone away, and says on stderr what delays the feed.
-    pub(super) async fn after(&mut self, cursor: Option<&str>) -> Result<FeedPage<Found<Value>>, ActorError> {
+    /// The page after a cursor, which `waits` for a change. It always waits for a gateway that has gone away, and says on stderr what
+    /// delays the feed.
+    pub(super) async fn after(
+        &mut self,
+        cursor: Option<&str>,
+        waits: bool,
+    ) -> Result<FeedPage<Found<Value>>, ActorError> {
         self.body["cursor"] = json!(cursor);
         // The first page says at once how far the consumer is.
-        let path = format!("{}&wait={}", self.path, self.has_begun);
+        let path = format!("{}&wait={}", self.path, waits && self.has_begun);
         loop {
             let answer = self.client.post_bytes(&path, self.body.to_string().into()).await;
             match answer {
@@ -108,6 +121,14 @@ impl Pages {
 
 impl Follow {
     pub(super) async fn run(&self, search: &Search, query: Query) -> Outcome {
+        if let Some(table) = &self.into {
+            #[cfg(feature = "postgres")]
+            return Box::pin(super::postgres::run(search, query, table, self.restart)).await;
+            #[cfg(not(feature = "postgres"))]
+            return Err(Failure::usage(format!(
+                "this program cannot write the table {table:?}: build it with the feature `postgres` of the crate clinch"
+            )));
+        }
         let name = query.name.clone().unwrap_or_default();
         let mut pages = Pages::new(search, query)?;
         let mut cursor = match self.cursor_file.as_deref().filter(|_| !self.restart) {
@@ -118,7 +139,7 @@ impl Follow {
             search.check_type(&name).await?;
         }
         loop {
-            let page = pages.after(cursor.as_deref()).await?;
+            let page = pages.after(cursor.as_deref(), true).await?;
             match write(&page) {
                 Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(()),
                 written => written?,

@@ -6,6 +6,8 @@ pub(crate) mod actors;
 mod follow;
 pub(crate) mod history;
 mod past;
+#[cfg(feature = "postgres")]
+mod postgres;
 mod retry;
 mod runs;
 pub(crate) mod workflows;

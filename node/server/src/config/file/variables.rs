@@ -106,7 +106,7 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
 ];
 
 /// Variables that other parts of the program read.
-const OTHERS: [&str; 14] = [
+const OTHERS: [&str; 15] = [
     "CLINCH_NPM_PACKAGE",
     "CLINCH_IS_LOCAL",
     "CLINCH_BLOCKED_SECONDS",
@@ -115,6 +115,7 @@ const OTHERS: [&str; 14] = [
     "CLINCH_CA_CERT",
     "CLINCH_ENDPOINT",
     "CLINCH_TOKEN",
+    "CLINCH_POSTGRES_URL",
     "CLINCH_S3_SINGLE_WRITER",
     "CLINCH_S3_USE_ROLE",
     "CLINCH_CLIENT_SEEDS",
