@@ -7,6 +7,7 @@ import { Cluster } from "./lib/cluster.mjs";
 import { Ledger } from "./lib/ledger.mjs";
 import asOnRivet from "./scenarios/as-on-rivet.mjs";
 import callers from "./scenarios/callers.mjs";
+import copies from "./scenarios/copies.mjs";
 import creation from "./scenarios/creation.mjs";
 import dev from "./scenarios/dev.mjs";
 import engine from "./scenarios/engine.mjs";
@@ -26,6 +27,7 @@ import oldServerless from "./scenarios/old-serverless.mjs";
 import parts from "./scenarios/parts.mjs";
 import patches from "./scenarios/patches.mjs";
 import pools from "./scenarios/pools.mjs";
+import postgres from "./scenarios/postgres.mjs";
 import { starts, stops } from "./scenarios/processes.mjs";
 import regions from "./scenarios/regions.mjs";
 import replacing from "./scenarios/replacing.mjs";
@@ -100,6 +102,7 @@ const SOAK = [
 	/^as-on-rivet-2\S* › (?!each key)/,
 	/^replacing › .*(Bun|Deno|plain)/,
 	/^old-serverless/,
+	/^copies/,
 	/^guides › the (quick start|README|types|Worker)/,
 	/^(moves|find|inspect|trouble|upgrades) › .*(of|of RivetKit|on|plain) 2\.\d/,
 	/^upgrades › (they go from|state, schedule)/,
@@ -145,7 +148,7 @@ async function runGroup(group, job) {
 
 // The longest first.
 const groups = [
-	moves, engine, upgrades, ...imports(opt.all), kills, keys, guides, stops, replacing, up, parts, pools, starts, inspect, trouble, worker, oldServerless,
+	copies, moves, engine, postgres, upgrades, ...imports(opt.all), kills, keys, guides, stops, replacing, up, parts, pools, starts, inspect, trouble, worker, oldServerless,
 	...asOnRivet, rustSdk, regions, ...patches, erasing, images, bank, dev, find, follow, scoped, tenants, rivetApi, orders, withRust, callers, creation, web, limits,
 ];
 const score = new Score();
