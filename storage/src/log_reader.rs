@@ -32,10 +32,8 @@ impl LogReader {
     }
 
     fn open(&self) -> io::Result<(Arc<Core>, GroupId)> {
-        let open = self
-            .0
-            .as_ref()
-            .and_then(|(core, group)| Some((core.upgrade()?, *group)));
+        let held = self.0.as_ref();
+        let open = held.and_then(|(core, group)| Some((core.upgrade()?, *group)));
         open.ok_or_else(|| io::Error::other("the log is closed"))
     }
 

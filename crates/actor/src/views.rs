@@ -179,10 +179,8 @@ impl Views {
     #[doc(hidden)]
     pub async fn define(&self, name: &str, definition: &Definition) -> Result<bool> {
         definition.plan(name)?;
-        Ok(self
-            .ask(CREATE, pack(&(name, definition)))
-            .await?
-            .unwrap_or_default())
+        let is_new = self.ask::<bool>(CREATE, pack(&(name, definition))).await?;
+        Ok(is_new.unwrap_or_default())
     }
 
     /// The rows as SQLite has them.
@@ -272,20 +270,18 @@ impl<T: DeserializeOwned + 'static> IntoFuture for ViewQuery<T> {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             let select = self.select?;
-            let Selection {
-                columns,
-                rows,
-                unreadable,
-            } = self.views.select(&select).await?;
+            let found = self.views.select(&select).await?;
+            let unreadable = found.unreadable;
             if unreadable > 0 && !self.skips_unreadable {
                 let message = format!(
                     "the views lack {unreadable} of their actors: the table `_unreadable` says why, and `.skip_unreadable()` answers without them"
                 );
                 return Err(Error::new(group::ACTOR, "unreadable", message));
             }
-            let row =
-                |values| read_row(&columns, values).map_err(|why| Error::new("sql", "invalid_row", why));
-            rows.into_iter().map(row).collect()
+            let row = |values| {
+                read_row(&found.columns, values).map_err(|why| Error::new("sql", "invalid_row", why))
+            };
+            found.rows.into_iter().map(row).collect()
         })
     }
 }

@@ -35,6 +35,8 @@ fn find_and_workflows_ls_print_tables_lines_and_counts_and_name_mistakes() {
         ("actors find counter --namespace nowhere", 1, "nowhere"),
         ("actors find counter --where count", 2, "put it in quotes"),
         ("actors find counter --sql VACUUM", 2, "only reads"),
+        ("actors find counter --follow --from backup", 2, "cannot be used"),
+        ("actors find counter --into counts --count", 2, "cannot be used"),
         ("workflows ls --status broken", 2, "choose from running"),
     ] {
         let error = failure_of(&args(line), code);

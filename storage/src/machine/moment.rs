@@ -63,12 +63,6 @@ pub struct Moment {
     known: Mutex<Known>,
 }
 
-impl fmt::Debug for Moment {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Moment({})", self.cell.group)
-    }
-}
-
 impl Drop for Moment {
     fn drop(&mut self) {
         let watches = &mut self.cell.state.write().watches;
@@ -181,10 +175,9 @@ impl Moment {
             let end = Bound::Excluded(&range.end[..]);
             let pairs = self.reader().scan(start, end, PAIRS_AT_ONCE, false)?;
             let is_last = pairs.len() < PAIRS_AT_ONCE;
-            bytes += pairs
-                .iter()
-                .map(|(key, value)| key.len() + value.len())
-                .sum::<usize>();
+            for (key, value) in &pairs {
+                bytes += key.len() + value.len();
+            }
             all.extend(pairs);
             if is_last {
                 return Ok(all);

@@ -6,6 +6,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use clinch_actor::views::pack;
 use clinch_types::feed::{
     Answer, Cursor, FeedPage, Outcome, Pace, Part, Reply, Request, Round, Share, Subject, Task,
 };
@@ -15,7 +16,6 @@ use clinch_types::{
     http_status, limits,
 };
 use futures_util::future::try_join_all;
-use serde::Serialize;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -40,12 +40,6 @@ pub struct Feed {
     query: Query,
     /// Most changes in a page.
     limit: u32,
-}
-
-fn to_cbor(value: &impl Serialize) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    ciborium::into_writer(value, &mut bytes).expect("texts and numbers are always CBOR");
-    bytes
 }
 
 /// The slots of each shard in these regions.
@@ -125,7 +119,7 @@ impl Feed {
         }
         let subject = Subject {
             source: hash_128(&[&map.cluster.0.to_be_bytes(), self.namespace.as_bytes()]) as u64,
-            query: hash_128(&[&to_cbor(&self.query)]) as u64,
+            query: hash_128(&[&pack(&self.query)]) as u64,
         };
         let is_first = cursor.is_none();
         let round = Round::begin(cursor, subject, &shards_in(&map, &homes, &regions), self.limit)?;
@@ -192,14 +186,13 @@ impl Asking<'_> {
     async fn ask(&self, part: Part, task: Task) -> Result<Answer<Found<Value>>, CallError> {
         let (region, shard) = (part.region(), self.shard_for(&part, &task));
         let target = ActorId::new(region, part.slot_for(&task), 0);
-        let timeout = if matches!(task, Task::Probe) {
-            PROBE_MAX
-        } else {
-            STEP_MAX
+        let timeout = match task {
+            Task::Probe => PROBE_MAX,
+            _ => STEP_MAX,
         };
         let op = CallOp::Changes {
             namespace: self.feed.namespace.clone(),
-            request: to_cbor(&Request {
+            request: pack(&Request {
                 cluster: self.map.cluster,
                 shard,
                 query: self.feed.query.clone(),

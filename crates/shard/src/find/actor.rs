@@ -152,7 +152,7 @@ impl Reader<'_> {
             }
         }
         let moment = Arc::new(store.moment(move |key| key.get(1..KV_PREFIX) == Some(&id.as_bytes()[..])));
-        let kv = entries(Provisional::at(store.clone(), moment.clone()));
+        let kv = entries(Provisional::apart(moment.clone()));
         loop {
             let contents = self.of_any(&kv);
             if moment.is_exact()? {

@@ -162,12 +162,8 @@ impl Source for Store<'_> {
                     continue;
                 };
                 let (start, end) = (keys::record(first.id()), keys::record(last.id()));
-                for (key, record) in store.scan(
-                    Bound::Included(&start),
-                    Bound::Included(&end),
-                    ROWS_AT_ONCE,
-                    false,
-                )? {
+                let (start, end) = (Bound::Included(&start[..]), Bound::Included(&end[..]));
+                for (key, record) in store.scan(start, end, ROWS_AT_ONCE, false)? {
                     found.push((Spot::of(keys::parse_actor(&key)?), record));
                 }
                 if !found.is_empty() {

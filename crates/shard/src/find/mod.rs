@@ -18,7 +18,7 @@ mod filter;
 mod item;
 mod pace;
 pub(crate) mod past;
-mod rows;
+pub(crate) mod rows;
 mod walk;
 
 use std::sync::Arc;

@@ -134,12 +134,8 @@ impl Past {
         if self.slot.is_empty() {
             let fold = self.fold.lock();
             while let Some(actor) = fold.next_actor(self.last.as_ref())? {
-                let slot = actor.identity.id.slot();
-                if self
-                    .slot
-                    .first()
-                    .is_some_and(|first| first.identity.id.slot() != slot)
-                {
+                let slot = self.slot.first().map(|first| first.identity.id.slot());
+                if slot.is_some_and(|slot| slot != actor.identity.id.slot()) {
                     break;
                 }
                 self.last = Some(actor.clone());

@@ -10,13 +10,14 @@ use clinch_types::find::{BLOB_MARKER, Found};
 pub(super) fn show(Selected { columns, rows }: Selected, found: &mut Found<Value>) {
     let named = |values: Vec<Value>| {
         let names = columns.iter().cloned().map(Value::Text);
-        Value::Map(names.zip(values.into_iter().map(shown)).collect())
+        Value::Map(names.zip(values.into_iter().map(shown_cell)).collect())
     };
     found.rows = rows.into_iter().map(named).collect();
     found.columns = columns;
 }
 
-fn shown(value: Value) -> Value {
+/// A value of SQL in the types that JSON has.
+pub fn shown_cell(value: Value) -> Value {
     match value {
         Value::Bytes(bytes) => Value::Array(vec![BLOB_MARKER.into(), STANDARD.encode(bytes).into()]),
         Value::Float(number) if !number.is_finite() => Value::Text(number.to_string()),

@@ -35,12 +35,22 @@ fn half_open(start: Bound<&[u8]>, end: Bound<&[u8]>) -> std::ops::Range<Vec<u8>>
     start..end
 }
 
-/// The records of one actor that are in no store.
+/// The records of one actor, apart from the applied store: at a moment, or in a backup.
 pub(crate) trait Records: Send + Sync {
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>>;
 
     /// The first pairs of a range within one kind of record.
     fn scan(&self, range: std::ops::Range<Vec<u8>>, limit: usize) -> io::Result<Vec<(Bytes, Bytes)>>;
+}
+
+impl Records for Arc<Moment> {
+    fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        Moment::get(self, key)
+    }
+
+    fn scan(&self, range: std::ops::Range<Vec<u8>>, limit: usize) -> io::Result<Vec<(Bytes, Bytes)>> {
+        Moment::scan(self, range, limit)
+    }
 }
 
 /// What lies below the pending writes.
@@ -66,7 +76,10 @@ impl Base {
     ) -> io::Result<Vec<(Bytes, Bytes)>> {
         match self {
             Self::Store(reader) => reader.scan(start, end, limit, reverse),
-            Self::Apart(_) if reverse => Err(io::ErrorKind::Unsupported.into()),
+            Self::Apart(records) if reverse => {
+                let all = records.scan(half_open(start, end), usize::MAX)?;
+                Ok(all.into_iter().rev().take(limit).collect())
+            }
             Self::Apart(records) => records.scan(half_open(start, end), limit),
         }
     }
@@ -79,8 +92,6 @@ pub(crate) struct Provisional {
     hidden: SlotSet,
     /// Whether the copies of records of another region are shown instead of the records.
     shows_copies: bool,
-    /// Is read in place of the applied store.
-    moment: Option<Arc<Moment>>,
     writes: Mutex<Writes>,
 }
 
@@ -94,7 +105,7 @@ impl Provisional {
         Self::over(Base::Store(reader), hidden)
     }
 
-    /// A view of one actor in a backup.
+    /// A view of one actor, for a reader beside the owner.
     pub(crate) fn apart(records: impl Records + 'static) -> Self {
         Self::over(Base::Apart(Box::new(records)), SlotSet::default())
     }
@@ -104,7 +115,6 @@ impl Provisional {
             reader,
             hidden,
             shows_copies: false,
-            moment: None,
             writes: Mutex::new(BTreeMap::new()),
         }
     }
@@ -113,14 +123,6 @@ impl Provisional {
     pub(crate) fn of_copies(reader: GroupReader) -> Self {
         Self {
             shows_copies: true,
-            ..Self::new(reader)
-        }
-    }
-
-    /// A view of one actor's records at a moment, for a reader beside the owner.
-    pub(crate) fn at(reader: GroupReader, moment: Arc<Moment>) -> Self {
-        Self {
-            moment: Some(moment),
             ..Self::new(reader)
         }
     }
@@ -146,9 +148,6 @@ impl Provisional {
         }
         if self.shows_copies {
             return self.reader.get(&copied(key));
-        }
-        if let Some(moment) = &self.moment {
-            return moment.get(key);
         }
         // If the batch was applied between the two reads, the store has the value.
         self.reader.get(key)
@@ -176,14 +175,6 @@ impl Provisional {
                 .into_iter()
                 .map(|(key, value)| (key.slice(1..), value))
                 .collect());
-        }
-        if let Some(moment) = &self.moment {
-            let mut rows = moment.scan(half_open(start, end), if reverse { usize::MAX } else { limit })?;
-            if reverse {
-                rows.reverse();
-                rows.truncate(limit);
-            }
-            return Ok(rows);
         }
         if self.hidden.is_empty() {
             return self.reader.scan(start, end, limit, reverse);

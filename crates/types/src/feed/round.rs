@@ -3,7 +3,7 @@
 //! Invariant: the parts of a region cover each of its slots once. A part advances only if the page has all edits of its answer.
 
 use std::collections::BTreeSet;
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::ops::Range;
 use std::str::FromStr;
 
@@ -65,11 +65,8 @@ fn checksum(bytes: &[u8]) -> [u8; 4] {
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let bytes = codec::encode(self).map_err(|_| fmt::Error)?;
-        let digits = bytes.iter().copied().chain(checksum(&bytes));
-        digits
-            .flat_map(|byte| [byte >> 4, byte & 15])
-            .filter_map(|digit| char::from_digit(digit.into(), 16))
-            .try_for_each(|digit| f.write_char(digit))
+        let mut all = bytes.iter().copied().chain(checksum(&bytes));
+        all.try_for_each(|byte| write!(f, "{byte:02x}"))
     }
 }
 

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use clinch_client::{HttpClient, percent_encode};
-use clinch_server::internal::model::{FoundPage, ViewList, ViewRows};
-use clinch_types::find::Argument;
+use clinch_server::internal::model::{ViewList, ViewRows};
 use clinch_types::text::visible;
 use clinch_types::view::{BUILDING, Definition, Plan, Select, ViewStatus};
 use clinch_types::{group, limits};
@@ -13,6 +12,8 @@ use serde_json::{Value, json};
 
 use crate::duration;
 use crate::exit::{Failure, Outcome};
+use crate::find::FoundPages;
+use crate::find::actors::arguments;
 use crate::remote::Common;
 use crate::terminal::{grouped, print, say, table};
 use crate::typed::Ask as _;
@@ -107,14 +108,6 @@ fn max_age(text: &str) -> Result<Duration, String> {
     duration::within(text, "s", "1ms", "1y")
 }
 
-fn arguments(json: Option<&str>) -> Outcome<Vec<Argument>> {
-    serde_json::from_str(json.unwrap_or("[]")).map_err(|error| {
-        Failure::usage(format!(
-            "--args needs a JSON array, such as '[10, \"a\"]': {error}"
-        ))
-    })
-}
-
 impl Of {
     fn path(&self, path: &str) -> String {
         format!("{path}?namespace={}", percent_encode(&self.namespace))
@@ -140,10 +133,8 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             let client = of.common.remote.client()?;
             let list = client.get::<ViewList>(&of.path("/views")).await?;
             let rows = Vec::from_iter(list.views.iter().map(row));
-            of.print(
-                &list.json,
-                &table(&["VIEW", "TYPE", "COLUMNS", "UNREADABLE", "FILE", "STATE"], &rows),
-            )
+            let head = ["VIEW", "TYPE", "COLUMNS", "UNREADABLE", "FILE", "STATE"];
+            of.print(&list.json, &table(&head, &rows))
         }
         Command::Rm { view, of } => {
             let client = of.common.remote.client()?;
@@ -175,12 +166,12 @@ fn row(view: &ViewStatus) -> Vec<String> {
 async fn warn_of_mistakes(client: &HttpClient, of: &Of, plan: Plan) -> Outcome {
     let (mut query, mut fits, mut searched) = (plan.query, Vec::new(), 0);
     query.limit = Some(limits::LIST_MAX);
-    let (body, mut next) = (json!(query), Some(String::new()));
-    while let Some(cursor) = next.filter(|_| searched < u64::from(limits::LIST_MAX)) {
-        let path = format!("{}&cursor={}", of.path("/actors/find"), percent_encode(&cursor));
-        let FoundPage { page, cursor } = client.ask(Method::POST, &path, Some(&body)).await?.value;
+    let mut pages = FoundPages::new(client, &of.namespace, json!(query));
+    while searched < u64::from(limits::LIST_MAX)
+        && let Some(page) = pages.page().await?
+    {
         clinch_types::find::merge_fits(&mut fits, &page.fits);
-        (next, searched) = (cursor, searched + page.searched);
+        searched += page.searched;
     }
     let name = query.name.as_deref().unwrap_or_default();
     let none = (searched == 0)
@@ -242,10 +233,8 @@ async fn sql(args: &Sql) -> Outcome {
     let cells = |row: &Value| Vec::from_iter(answer.columns.iter().map(|name| cell(&row[name.as_str()])));
     let names = Vec::from_iter(answer.columns.iter().map(|name| visible(name)));
     let head = Vec::from_iter(names.iter().map(|name| &**name));
-    args.of.print(
-        &answer.json,
-        &table(&head, &Vec::from_iter(answer.rows.iter().map(cells))),
-    )?;
+    let rows = Vec::from_iter(answer.rows.iter().map(cells));
+    args.of.print(&answer.json, &table(&head, &rows))?;
     match answer.unreadable {
         0 => Ok(()),
         count => Err(Failure::failed(format!(

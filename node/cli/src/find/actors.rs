@@ -40,7 +40,7 @@ pub(crate) struct Args {
 }
 
 /// The value of `--args`.
-pub(super) fn arguments(json: Option<&str>) -> Outcome<Vec<Argument>> {
+pub(crate) fn arguments(json: Option<&str>) -> Outcome<Vec<Argument>> {
     serde_json::from_str(json.unwrap_or("[]")).map_err(|error| {
         Failure::usage(format!(
             "--args needs a JSON array, such as '[10, \"a\"]': {error}"

@@ -21,22 +21,18 @@ use crate::terminal::say;
 /// The pause before a server is asked again.
 pub(super) const AGAIN: Duration = Duration::from_secs(1);
 
-/// The arguments of a feed.
+/// The arguments of a feed. Each has the conflicts: clap does not ask for a required flag that would conflict.
 #[derive(Debug, clap::Args)]
+#[group(conflicts_with_all = ["count", "limit", "from", "at", "sends"])]
 pub(super) struct Follow {
     /// Print all matches and then their changes, as lines of JSON, until it is stopped
-    #[arg(long, conflicts_with_all = ["count", "limit"])]
+    #[arg(long)]
     pub(super) follow: bool,
     /// Go on at the cursor in this file, and store each new one there
-    #[arg(long, value_name = "FILE", requires = "follow")]
+    #[arg(long, value_name = "FILE", requires = "follow", conflicts_with = "into")]
     cursor_file: Option<PathBuf>,
     /// Keep this table current, in the PostgreSQL database of the variable CLINCH_POSTGRES_URL
-    #[arg(
-        long,
-        value_name = "TABLE",
-        requires = "follow",
-        conflicts_with = "cursor_file"
-    )]
+    #[arg(long, value_name = "TABLE", requires = "follow")]
     into: Option<String>,
     /// Ignore the stored cursor, and replace all rows
     #[arg(long, requires = "follow")]
@@ -82,33 +78,28 @@ impl Pages {
         // The first page says at once how far the consumer is.
         let path = format!("{}&wait={}", self.path, waits && self.has_begun);
         loop {
-            let answer = self.client.post_bytes(&path, self.body.to_string().into()).await;
-            match answer {
-                Ok(bytes) => {
-                    let page: FeedPage<Found<Value>> = serde_json::from_slice(&bytes).map_err(|error| {
-                        let text =
-                            format!("a page cannot be read ({error}): use the program that its node runs");
-                        ActorError::new(group::MESSAGE, "malformed", text)
-                    })?;
-                    let shards = Vec::from_iter(page.unavailable.iter().map(|away| away.shard.to_string()));
-                    let reason = page.unavailable.first().map_or("", |away| away.reason.as_str());
-                    self.note_delay(
-                        shards.join(", "),
-                        &format!("shard {}: {reason}", shards.join(", ")),
-                    );
-                    self.has_begun = true;
-                    return Ok(page);
-                }
-                Err(error)
-                    if self.has_begun
-                        && matches!(http_status(&error.group, &error.code), 429 | 502..=504) =>
-                {
-                    self.note_delay(error.code.clone(), &format!("its gateway: {error}"));
-                    tokio::time::sleep(AGAIN).await;
-                }
-                Err(error) => return Err(error),
+            let error = match self.client.post_bytes(&path, self.body.to_string().into()).await {
+                Ok(bytes) => return self.read(&bytes),
+                Err(error) => error,
+            };
+            if !self.has_begun || !matches!(http_status(&error.group, &error.code), 429 | 502..=504) {
+                return Err(error);
             }
+            self.note_delay(error.code.clone(), &format!("its gateway: {error}"));
+            tokio::time::sleep(AGAIN).await;
         }
+    }
+
+    fn read(&mut self, bytes: &[u8]) -> Result<FeedPage<Found<Value>>, ActorError> {
+        let page: FeedPage<Found<Value>> = serde_json::from_slice(bytes).map_err(|error| {
+            let text = format!("a page cannot be read ({error}): use the program that its node runs");
+            ActorError::new(group::MESSAGE, "malformed", text)
+        })?;
+        let shards = Vec::from_iter(page.unavailable.iter().map(|away| away.shard.to_string())).join(", ");
+        let reason = page.unavailable.first().map_or("", |away| away.reason.as_str());
+        self.note_delay(shards.clone(), &format!("shard {shards}: {reason}"));
+        self.has_begun = true;
+        Ok(page)
     }
 
     fn note_delay(&mut self, delay: String, text: &str) {

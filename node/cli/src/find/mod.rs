@@ -59,11 +59,52 @@ struct Search {
     remote: Remote,
 }
 
+/// The pages of a search in the cluster.
+pub(crate) struct FoundPages<'a> {
+    client: &'a HttpClient,
+    namespace: &'a str,
+    query: Value,
+    /// `None` after the last page.
+    cursor: Option<String>,
+}
+
+impl<'a> FoundPages<'a> {
+    pub(crate) fn new(client: &'a HttpClient, namespace: &'a str, query: Value) -> Self {
+        let cursor = Some(String::new());
+        Self {
+            client,
+            namespace,
+            query,
+            cursor,
+        }
+    }
+
+    pub(crate) async fn page(&mut self) -> Outcome<Option<Page<Value>>> {
+        let Some(cursor) = self.cursor.take() else {
+            return Ok(None);
+        };
+        let (namespace, cursor) = (percent_encode(self.namespace), percent_encode(&cursor));
+        let path = format!("/actors/find?namespace={namespace}&cursor={cursor}");
+        let found = self.client.ask(Method::POST, &path, Some(&self.query)).await?;
+        let FoundPage { page, cursor } = found.value;
+        self.cursor = cursor;
+        Ok(Some(page))
+    }
+}
+
 /// What has the actors.
 enum Searched<'a> {
-    /// With the cursor of the next page.
-    Cluster(&'a HttpClient, Option<String>),
+    Cluster(FoundPages<'a>),
     Cut(&'a mut SearchedCut),
+}
+
+impl Searched<'_> {
+    async fn page(&mut self) -> Outcome<Option<Page<Value>>> {
+        match self {
+            Self::Cluster(pages) => pages.page().await,
+            Self::Cut(cut) => Ok(cut.past.page()?),
+        }
+    }
 }
 
 /// A match, in both forms of output.
@@ -133,23 +174,8 @@ impl Search {
     async fn run(&self, query: Query, head: &[&str], rows_of: impl Fn(Found<Value>) -> Vec<Row>) -> Outcome {
         query.parse().map_err(|error| Failure::usage(error.message))?;
         let client = self.remote.client()?;
-        let cluster = Searched::Cluster(&client, Some(String::new()));
+        let cluster = Searched::Cluster(FoundPages::new(&client, &self.namespace, json!(query)));
         self.show(cluster, query, head, rows_of).await
-    }
-
-    async fn page(&self, source: &mut Searched<'_>, query: &Query) -> Outcome<Option<Page<Value>>> {
-        match source {
-            Searched::Cut(cut) => Ok(cut.past.page()?),
-            Searched::Cluster(client, next) => {
-                let Some(cursor) = next.take() else {
-                    return Ok(None);
-                };
-                let (path, body) = (self.path(&cursor), json!(query));
-                let FoundPage { page, cursor } = client.ask(Method::POST, &path, Some(&body)).await?.value;
-                *next = cursor;
-                Ok(Some(page))
-            }
-        }
     }
 
     async fn show(
@@ -162,7 +188,7 @@ impl Search {
         let (limit, mut rows, mut fits) = (self.limit.unwrap_or(u64::MAX), Vec::new(), Vec::new());
         let (mut count, mut searched, mut unreadable) = (0, 0, 0);
         while count <= limit
-            && let Some(page) = self.page(&mut source, &query).await?
+            && let Some(page) = source.page().await?
         {
             clinch_types::find::merge_fits(&mut fits, &page.fits);
             for (row, _) in page.actors.into_iter().flat_map(&rows_of).zip(count..limit) {
@@ -201,7 +227,10 @@ impl Search {
             self.check_workflow(&query).await?;
         }
         if let Some(name) = query.name.filter(|_| searched == 0) {
-            self.check_type(&source, &name).await?;
+            match &source {
+                Searched::Cluster(_) => self.check_type(&name).await?,
+                Searched::Cut(cut) => cut.check_type(&self.namespace, &name)?,
+            }
         }
         if self.count {
             print(&if self.json {
@@ -236,20 +265,13 @@ impl Search {
         let Some(name) = query.workflows.as_ref().and_then(|runs| runs.name.as_ref()) else {
             return Ok(());
         };
-        let (client, body) = (
-            self.remote.client()?,
-            json!({ "name": query.name, "workflows": { "name": name }, "limit": 1 }),
-        );
-        let mut next = Some(String::new());
-        while let Some(cursor) = next {
-            let FoundPage { page, cursor } = client
-                .ask(Method::POST, &self.path(&cursor), Some(&body))
-                .await?
-                .value;
+        let client = self.remote.client()?;
+        let body = json!({ "name": query.name, "workflows": { "name": name }, "limit": 1 });
+        let mut pages = FoundPages::new(&client, &self.namespace, body);
+        while let Some(page) = pages.page().await? {
             if page.count > 0 {
                 return Ok(());
             }
-            next = cursor;
         }
         say(&format!(
             "warning: no actor has a run of a workflow {name:?}: check its spelling"
@@ -257,26 +279,14 @@ impl Search {
         Ok(())
     }
 
-    fn path(&self, cursor: &str) -> String {
-        format!(
-            "/actors/find?namespace={}&cursor={}",
-            percent_encode(&self.namespace),
-            percent_encode(cursor)
-        )
-    }
-
     /// Tells a misspelt type from one without actors.
-    async fn check_type(&self, source: &Searched<'_>, name: &str) -> Outcome {
+    async fn check_type(&self, name: &str) -> Outcome {
         #[derive(serde::Deserialize)]
         struct Types {
             names: BTreeMap<String, IgnoredAny>,
         }
-        let client = match source {
-            Searched::Cluster(client, _) => client,
-            Searched::Cut(cut) => return cut.check_type(&self.namespace, name),
-        };
         let path = format!("/actors/names?namespace={}", percent_encode(&self.namespace));
-        let Types { names } = client.get(&path).await?.value;
+        let Types { names } = self.remote.client()?.get(&path).await?.value;
         if names.contains_key(name) {
             return Ok(());
         }

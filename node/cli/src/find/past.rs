@@ -58,10 +58,8 @@ impl InBackup {
             return Ok(None);
         };
         let Source { target, cut } = Source::find(backup, self.at).await?;
-        let (past, name) = (
-            search_of(query.clone(), &cut)?,
-            query.name.clone().unwrap_or_default(),
-        );
+        let past = search_of(query.clone(), &cut)?;
+        let name = query.name.clone().unwrap_or_default();
         let (is_own_type, at) = (registry.get(&name).is_some(), time::show(cut.at));
         say(&format!(
             "reading cut {} of {at}, of cluster {:?}",

@@ -17,12 +17,11 @@ use crate::backup::restore::Source;
 use crate::backup::{left_out, temporary};
 use crate::commands::status_notes::counted;
 use crate::exit::{Failure, Outcome};
+use crate::find::FoundPages;
 use crate::remote::{Common, Remote};
 use crate::terminal::{grouped, print, say};
-use crate::typed::Ask as _;
 use clinch_server::internal::images::Request;
 use clinch_server::internal::images::namespace::{NamespaceCut, NamespaceImage};
-use clinch_server::internal::model::FoundPage;
 
 /// Write all actors of a namespace to a file, from the cluster or from a backup
 #[derive(Debug, clap::Args)]
@@ -251,13 +250,8 @@ pub(crate) async fn resume(args: &ResumeArgs) -> Outcome {
         &args.common.remote.client()?,
         &clinch_client::percent_encode(&args.name),
     );
-    let mut next = Some(String::new());
-    while let Some(cursor) = next {
-        let path = format!(
-            "/actors/find?namespace={namespace}&cursor={}",
-            clinch_client::percent_encode(&cursor)
-        );
-        let FoundPage { page, cursor } = client.ask(Method::POST, &path, Some(&json!({}))).await?.value;
+    let mut pages = FoundPages::new(client, &args.name, json!({}));
+    while let Some(page) = pages.page().await? {
         let paths = page
             .actors
             .into_iter()
@@ -272,7 +266,6 @@ pub(crate) async fn resume(args: &ResumeArgs) -> Outcome {
             .map(Ok)
             .try_for_each_concurrent(16, resume)
             .await?;
-        next = cursor;
     }
     print(&match args.common.json {
         true => json!({ "resumed": args.name }).to_string(),

@@ -201,13 +201,8 @@ impl<'a> Import<'a> {
         let imported = async {
             // First, so that no restored actor writes to one of them.
             if let Some(journal) = &mut journal {
-                Box::pin(tenant::destroy(
-                    self.gateway,
-                    &self.newer,
-                    journal,
-                    &mut done.destroyed,
-                ))
-                .await?;
+                let destroyed = tenant::destroy(self.gateway, &self.newer, journal, &mut done.destroyed);
+                Box::pin(destroyed).await?;
             }
             let imported = image.import(
                 self.gateway,

@@ -64,11 +64,8 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         0 => String::new(),
         _ => format!(", and {verb} {}", counted(count, "newer actor")),
     };
-    let (all, newer) = (
-        counted(image.actors.len(), "actor"),
-        and_newer("destroy", import.newer.len()),
-    );
-    let question = format!("Restore {all}{newer}?");
+    let newer = and_newer("destroy", import.newer.len());
+    let question = format!("Restore {}{newer}?", counted(image.actors.len(), "actor"));
     let ask = || match args.yes {
         true => Ok(()),
         false => confirm(&question, !args.selection.reads_stdin()),

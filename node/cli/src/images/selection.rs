@@ -34,8 +34,9 @@ pub(super) struct Selection {
     /// Leave out the actors of the list that are not found
     #[arg(long, conflicts_with = "name")]
     skip_missing: bool,
-    /// The actors of all types whose keys begin with these whole parts, such as acme or eu/acme
-    #[arg(long, value_name = "PARTS", value_parser = tenant::parse, conflicts_with_all = ["name", "list", "skip_missing"])]
+    /// The actors in the backup, of all types, whose keys begin with these whole parts, such as acme or eu/acme
+    #[arg(long, value_name = "PARTS", value_parser = tenant::parse, requires = "from")]
+    #[arg(conflicts_with_all = ["name", "list", "skip_missing"])]
     tenant: Option<Key>,
     #[command(flatten)]
     within: InNamespace,
@@ -97,20 +98,6 @@ impl Selection {
     pub(super) async fn in_cluster(&self, remote: &Remote) -> Outcome<Vec<Wanted>> {
         if let Some(listed) = self.listed() {
             return listed;
-        }
-        if let Some((namespace, parts)) = self.tenant() {
-            let actors = tenant::in_cluster(&remote.client()?, namespace, parts).await?;
-            if actors.is_empty() {
-                return Err(Failure::failed(format!(
-                    "no key begins with the whole parts {}: check --tenant and --namespace",
-                    parts.escaped()
-                )));
-            }
-            return Ok(Vec::from_iter(
-                actors
-                    .into_iter()
-                    .map(|(name, id)| Wanted::shown_as(name, Some(id))),
-            ));
         }
         let address = self.address()?;
         Ok(vec![Wanted::shown_as(

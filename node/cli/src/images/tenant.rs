@@ -5,11 +5,10 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
-use clinch_client::{HttpClient, percent_encode};
+use clinch_client::percent_encode;
 use clinch_server::internal::images::export::{Wanted, fold_live};
 use clinch_server::internal::images::import::Undo as _;
 use clinch_server::internal::images::past::is_of_tenant;
-use clinch_server::internal::model::FoundPage;
 use clinch_shard::images::{Name, Summary};
 use clinch_types::text::visible;
 use clinch_types::{ActorId, Key, code, group, limits};
@@ -20,8 +19,8 @@ use super::undo::Journal;
 use super::{Gateway, failure};
 use crate::address::printed_key;
 use crate::exit::{Failure, Outcome};
+use crate::find::FoundPages;
 use crate::terminal::say;
-use crate::typed::Ask as _;
 
 /// Reads the value of `--tenant`. The empty key would be the start of all keys.
 pub(super) fn parse(text: &str) -> Result<Key, String> {
@@ -31,33 +30,6 @@ pub(super) fn parse(text: &str) -> Result<Key, String> {
     })
 }
 
-/// The living actors of a tenant, with the names that users know.
-pub(super) async fn in_cluster(
-    client: &HttpClient,
-    namespace: &str,
-    tenant: &Key,
-) -> Outcome<Vec<(Name, ActorId)>> {
-    let body = json!({ "key_prefix": tenant.escaped(), "limit": limits::LIST_MAX });
-    let (mut actors, mut next) = (BTreeSet::new(), Some(String::new()));
-    while let Some(cursor) = next {
-        let (within, cursor) = (percent_encode(namespace), percent_encode(&cursor));
-        let path = format!("/actors/find?namespace={within}&cursor={cursor}");
-        let FoundPage { page, cursor } = client.ask(Method::POST, &path, Some(&body)).await?.value;
-        for found in page.actors.into_iter().chain(page.unreadable) {
-            let name = Name {
-                key: Key::parse(&found.key).map_err(anyhow::Error::from)?,
-                namespace: found.namespace,
-                actor_type: found.name,
-            };
-            if is_of_tenant(&name.key, tenant) {
-                actors.insert((name, found.actor_id));
-            }
-        }
-        next = cursor;
-    }
-    Ok(Vec::from_iter(actors))
-}
-
 /// The living actors of a tenant whose keys an image does not have, with their stored names.
 pub(super) async fn newer(
     gateway: &Gateway,
@@ -65,28 +37,41 @@ pub(super) async fn newer(
     image: &[Summary],
 ) -> Outcome<Vec<(Name, ActorId)>> {
     let restored = BTreeSet::from_iter(image.iter().map(|actor| &actor.identity.name));
-    let mut newer = Vec::new();
-    for (shown, id) in in_cluster(&gateway.client, namespace, tenant).await? {
-        let wanted = Wanted::shown_as(shown, Some(id));
-        let name = match wanted.names() {
-            [only] => Some(only.clone()),
-            // The slot does not tell whether it is a TypeScript actor.
-            both => {
-                let fold = fold_live(gateway, &wanted, usize::MAX).await.map_err(failure)?;
-                let found = both
-                    .iter()
-                    .map(|name| fold.actor(name))
-                    .collect::<Result<Vec<_>, _>>()?;
-                let found = found.into_iter().flatten().find(|actor| actor.identity.id == id);
-                found.map(|actor| actor.identity.name)
+    let query = json!({ "key_prefix": tenant.escaped(), "limit": limits::LIST_MAX });
+    let mut pages = FoundPages::new(&gateway.client, namespace, query);
+    let mut newer = BTreeSet::new();
+    while let Some(page) = pages.page().await? {
+        for found in page.actors.into_iter().chain(page.unreadable) {
+            let shown = Name {
+                key: Key::parse(&found.key).map_err(anyhow::Error::from)?,
+                namespace: found.namespace,
+                actor_type: found.name,
+            };
+            if is_of_tenant(&shown.key, tenant)
+                && let Some(name) = stored_name(gateway, shown, found.actor_id).await?
+                && !restored.contains(&name)
+            {
+                newer.insert((name, found.actor_id));
             }
-        };
-        newer.extend(
-            name.filter(|name| !restored.contains(name))
-                .map(|name| (name, id)),
-        );
+        }
     }
-    Ok(newer)
+    Ok(Vec::from_iter(newer))
+}
+
+/// `None` if the actor has ended.
+async fn stored_name(gateway: &Gateway, shown: Name, id: ActorId) -> Outcome<Option<Name>> {
+    let wanted = Wanted::shown_as(shown, Some(id));
+    if let [only] = wanted.names() {
+        return Ok(Some(only.clone()));
+    }
+    // The slot does not tell whether it is a TypeScript actor.
+    let fold = fold_live(gateway, &wanted, usize::MAX).await.map_err(failure)?;
+    for name in wanted.names() {
+        if fold.actor(name)?.is_some_and(|actor| actor.identity.id == id) {
+            return Ok(Some(name.clone()));
+        }
+    }
+    Ok(None)
 }
 
 /// Stops at the first actor that fails. Those before it are in `done`.

@@ -36,10 +36,8 @@ async fn next(node: &NodeBackend, request: &RouteRequest) -> Result<FeedPage<Fou
         ActorError::new(group::GUARD, code::OVERLOADED, text)
     })?;
     node.until_formed(PAGE_TIMEOUT).await?;
-    let is_served = node
-        .control
-        .state()
-        .is_some_and(|state| state.serves_namespace(&namespace));
+    let state = node.control.state();
+    let is_served = state.is_some_and(|state| state.serves_namespace(&namespace));
     // A consumer with a cursor must learn that its namespace was removed.
     if is_served {
         find::name_type(node, &namespace, &mut query).await?;

@@ -2,14 +2,13 @@
 //!
 //! Not here: the views themselves (`replicas::views`).
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use ciborium::Value as Cbor;
 use clinch_actor::Error;
-use clinch_actor::views::{Selection, Views};
+use clinch_actor::views::Views;
 use clinch_client::Cluster;
 use clinch_gateway::RouteRequest;
-use clinch_types::find::{BLOB_MARKER, Query};
+use clinch_shard::shown_cell;
+use clinch_types::find::Query;
 use clinch_types::view::{Definition, Select};
 use clinch_types::{ActorError, CallError};
 use serde_json::{Value, json};
@@ -48,40 +47,22 @@ pub(super) async fn create(node: &NodeBackend, request: &RouteRequest) -> Result
 
 pub(super) async fn remove(node: &NodeBackend, request: &RouteRequest) -> Result<Value, ActorError> {
     let name = request.placeholder(0, "view")?;
-    views_of(node, request)
-        .await?
-        .remove(&name)
-        .await
-        .map_err(shown)?;
+    let views = views_of(node, request).await?;
+    views.remove(&name).await.map_err(shown)?;
     Ok(json!({}))
-}
-
-/// A value as in the rows of a search.
-fn cell(value: Cbor) -> Value {
-    match value {
-        Cbor::Bytes(bytes) => json!([BLOB_MARKER, STANDARD.encode(bytes)]),
-        Cbor::Float(number) if !number.is_finite() => number.to_string().into(),
-        other => serde_json::to_value(other).unwrap_or_default(),
-    }
 }
 
 pub(super) async fn query(node: &NodeBackend, request: &RouteRequest) -> Result<ViewRows, ActorError> {
     let select: Select = request.json()?;
-    let Selection {
-        columns,
-        rows,
-        unreadable,
-    } = views_of(node, request)
-        .await?
-        .select(&select)
-        .await
-        .map_err(shown)?;
-    let named =
-        |row: Vec<Cbor>| Value::Object(columns.iter().cloned().zip(row.into_iter().map(cell)).collect());
-    let rows = rows.into_iter().map(named).collect();
+    let views = views_of(node, request).await?;
+    let found = views.select(&select).await.map_err(shown)?;
+    let named = |row: Vec<Cbor>| {
+        let cells = row.into_iter().map(|cell| json!(shown_cell(cell)));
+        Value::Object(found.columns.iter().cloned().zip(cells).collect())
+    };
     Ok(ViewRows {
-        columns,
-        rows,
-        unreadable,
+        rows: found.rows.into_iter().map(named).collect(),
+        columns: found.columns,
+        unreadable: found.unreadable,
     })
 }

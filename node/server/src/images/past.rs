@@ -89,10 +89,8 @@ pub struct Replay {
 impl Replay {
     /// Reads only the files that this cut has added. A shard that was copied anew is read from its start.
     pub async fn advance(&mut self, archive: Archive<'_>, cut: &Manifest, past: &Past) -> Result<()> {
-        let (state, mut marks) = (
-            ClusterState::decode(cut.state())?,
-            std::mem::take(&mut self.marks),
-        );
+        let state = ClusterState::decode(cut.state())?;
+        let mut marks = std::mem::take(&mut self.marks);
         past.with_fold(Fold::begin_cut)?;
         for (shard, last_record) in cut.last_records() {
             if !past.with_fold(|fold| fold.begin_shard(Some(last_record)))? {

@@ -28,6 +28,16 @@ const KINDS = {
 		sinks.push(new Sink(t, options), new Sink(t, options));
 		return sinks.at(-1);
 	},
+	async view({ cluster }, { name, field }) {
+		await cluster.gateway.must("PUT", `/views/${name}?namespace=${NAMESPACE}`, { name, where: [`${field}>=20`], fields: [field] });
+		const rows = async () => {
+			const answer = await cluster.gateway.must("POST", `/views/query?namespace=${NAMESPACE}`, { sql: `SELECT id, key, "${field}" FROM ${name}` });
+			assert.equal(answer.unreadable, 0, "unreadable actors");
+			return answer.rows.map(({ id, key, ...data }) => ({ id, key, data }));
+		};
+		// Each query sees every acknowledged write.
+		return { rows, isCurrentAt: () => true };
+	},
 };
 
 const below = (end) => Math.floor(Math.random() * end);

@@ -31,21 +31,16 @@ pub(super) fn between<'a>(old: Option<&'a Found<Value>>, new: &'a Found<Value>) 
         compare(path, before, new.fields.get(path), &mut changes);
     }
     let old_rows = old.map_or(&[][..], |old| &old.rows[..]);
-    let row = |before, after| Change {
-        path: ROW.to_owned(),
-        before,
-        after,
-    };
-    changes.extend(
-        without(old_rows, &new.rows)
-            .into_iter()
-            .map(|gone| row(Some(gone), None)),
-    );
-    changes.extend(
-        without(&new.rows, old_rows)
-            .into_iter()
-            .map(|added| row(None, Some(added))),
-    );
+    let gone = without(old_rows, &new.rows)
+        .into_iter()
+        .map(|row| (Some(row), None));
+    let added = without(&new.rows, old_rows)
+        .into_iter()
+        .map(|row| (None, Some(row)));
+    for (before, after) in gone.chain(added) {
+        let path = ROW.to_owned();
+        changes.push(Change { path, before, after });
+    }
     changes
 }
 
@@ -98,10 +93,9 @@ fn compare<'a>(
         changes.push(Change { path, before, after });
     }
     for name in names {
-        let mut inner = if path == "." {
-            String::new()
-        } else {
-            format!("{path}.")
+        let mut inner = match path {
+            "." => String::new(),
+            _ => format!("{path}."),
         };
         for letter in name.chars() {
             inner.extend(r"\.*=!<>~".contains(letter).then_some('\\'));

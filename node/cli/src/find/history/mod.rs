@@ -163,16 +163,13 @@ impl History {
         let shown = |value: Option<&Value>| value.map_or_else(|| "-".to_owned(), value_cell);
         let cells = |change: &Change<'_>| [change.path.clone(), shown(change.before), shown(change.after)];
         self.rows.extend(changes.is_empty().then(|| start.to_vec()));
-        self.rows.extend(
-            changes
-                .iter()
-                .map(|change| [start.clone(), cells(change)].concat()),
-        );
-        if self.rows.len() >= TABLE_ROWS {
-            self.flush()
-        } else {
-            Ok(())
+        for change in changes {
+            self.rows.push([start.clone(), cells(change)].concat());
         }
+        if self.rows.len() >= TABLE_ROWS {
+            self.flush()?;
+        }
+        Ok(())
     }
 
     fn flush(&mut self) -> Outcome {
@@ -228,12 +225,10 @@ async fn meanings(address: Address, source: &Source, first: u64) -> Outcome<Vec<
 
 pub(crate) async fn run(args: &Args) -> Outcome {
     let is_whole = args.fields.is_empty() && args.sql.is_none();
+    let mut fields = args.fields.clone();
+    fields.extend(is_whole.then(|| ".".to_owned()));
     let query = Query {
-        fields: if is_whole {
-            vec![".".to_owned()]
-        } else {
-            args.fields.clone()
-        },
+        fields,
         sql: args.sql.clone(),
         args: arguments(args.arguments.as_deref())?,
         // Otherwise the rows could differ although the actor is the same.
@@ -241,10 +236,8 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         ..Query::default()
     };
     let (address, source) = (args.actor.address()?, Source::find(&args.from, None).await?);
-    let (past, archive) = (
-        search_of(query.clone(), &source.cut)?,
-        Archive::new(&*source.target),
-    );
+    let past = search_of(query.clone(), &source.cut)?;
+    let archive = Archive::new(&*source.target);
     let mut numbers = archive.cuts().await?;
     let first = match args.since {
         None => numbers[0],

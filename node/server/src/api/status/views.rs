@@ -23,12 +23,10 @@ pub(in crate::api) async fn learn(backend: &NodeBackend) {
 
 /// The size of the files. Each view names that of its file.
 fn bytes(views: &[ViewStatus]) -> u64 {
-    let files = BTreeMap::from_iter(
-        views
-            .iter()
-            .map(|view| ((view.node, &view.namespace), view.bytes)),
-    );
-    files.values().sum()
+    let files = views
+        .iter()
+        .map(|view| ((view.node, &view.namespace), view.bytes));
+    BTreeMap::from_iter(files).values().sum()
 }
 
 fn lag_ms(views: &[ViewStatus]) -> u64 {

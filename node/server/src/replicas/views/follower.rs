@@ -119,22 +119,13 @@ fn edit_of(plan: &Plan, change: Change<Found<Value>>) -> Edit {
 }
 
 pub(super) struct Follower {
-    node: Arc<NodeViews>,
-    keeper: Arc<Keeper>,
-    file: Arc<ViewFile>,
-    name: String,
+    pub(super) node: Arc<NodeViews>,
+    pub(super) keeper: Arc<Keeper>,
+    pub(super) file: Arc<ViewFile>,
+    pub(super) name: String,
 }
 
 impl Follower {
-    pub(super) fn new(node: &Arc<NodeViews>, keeper: &Arc<Keeper>, file: &Arc<ViewFile>, name: &str) -> Self {
-        Self {
-            node: node.clone(),
-            keeper: keeper.clone(),
-            file: file.clone(),
-            name: name.to_owned(),
-        }
-    }
-
     fn note(&self, change: impl FnOnce(&mut Progress)) {
         self.keeper.kept.send_modify(|kept| {
             if let Some(view) = kept.views.get_mut(&self.name) {
@@ -159,17 +150,11 @@ impl Follower {
         let definition =
             definition.map_err(|error| invalid(format!("its definition cannot be read: {error}")))?;
         let plan = Arc::new(definition.plan(&self.name)?);
-        let feed = Feed::new(
-            self.node.parts.router.clone(),
-            &self.keeper.namespace,
-            plan.query.clone(),
-        )?;
+        let router = self.node.parts.router.clone();
+        let feed = Feed::new(router, &self.keeper.namespace, plan.query.clone())?;
         let (file, same, text) = (self.file.clone(), plan.clone(), text.to_owned());
         let (mut cursor, unreadable) = self.node.on_thread(move || file.define(&same, &text)).await?;
-        if cursor
-            .as_ref()
-            .is_some_and(|cursor| cursor.parse::<Cursor>().is_err())
-        {
+        if cursor.iter().any(|text| text.parse::<Cursor>().is_err()) {
             self.file.give_up();
         }
         let (mut wake, mut pause, mut stored) = (Arc::<Notify>::default(), PAUSE_MIN, Instant::now());
@@ -177,26 +162,19 @@ impl Follower {
         loop {
             self.node.check_disk()?;
             let (ticket, began) = (self.node.ticket(), Instant::now());
-            let Some(page) = stop
-                .run_until_cancelled(Box::pin(feed.round(cursor.as_deref())))
-                .await
-            else {
+            let round = stop.run_until_cancelled(Box::pin(feed.round(cursor.as_deref())));
+            let Some(page) = round.await else {
                 return Ok(());
             };
             let page = page.map_err(|error| self.explained(error))?;
             let edits = Vec::from_iter(page.changes.into_iter().map(|change| edit_of(&plan, change)));
-            let read = edits
-                .iter()
-                .filter(|edit| matches!(edit, Edit::Put { .. }))
-                .count() as u64;
+            let puts = edits.iter().filter(|edit| matches!(edit, Edit::Put { .. }));
+            let read = puts.count() as u64;
             let (has_changes, mut unreadable) = (!edits.is_empty(), None);
             if has_changes || stored.elapsed() >= STORE_EVERY && cursor.as_ref() != Some(&page.cursor) {
                 let (file, plan, cursor) = (self.file.clone(), plan.clone(), page.cursor.clone());
-                unreadable = Some(
-                    self.node
-                        .on_thread(move || file.apply(&plan, &edits, &cursor))
-                        .await?,
-                );
+                let apply = move || file.apply(&plan, &edits, &cursor);
+                unreadable = Some(self.node.on_thread(apply).await?);
                 stored = Instant::now();
             }
             cursor = Some(page.cursor);

@@ -40,6 +40,13 @@ pub(super) struct Kept {
     bytes: u64,
 }
 
+impl Kept {
+    /// What stops the file, or else the view.
+    pub(super) fn problem_of<'a>(&'a self, view: Option<&'a Progress>) -> Option<&'a ActorError> {
+        self.problem.as_ref().or_else(|| view?.problem.as_ref())
+    }
+}
+
 pub(super) struct Keeper {
     node: NodeId,
     pub(super) namespace: String,
@@ -120,17 +127,8 @@ impl Keeper {
 
     /// The other nodes that may have a file. Before the first read of the definitions, any node may.
     pub(super) fn peers(&self, node: &NodeViews) -> Vec<NodeId> {
-        let all = || {
-            Some(
-                node.parts
-                    .control
-                    .state()?
-                    .nodes
-                    .keys()
-                    .copied()
-                    .collect::<Vec<NodeId>>(),
-            )
-        };
+        let state = node.parts.control.state();
+        let all = || state.map(|state| Vec::from_iter(state.nodes.keys().copied()));
         let mut peers = self.replicas.lock().clone().or_else(all).unwrap_or_default();
         peers.retain(|peer| node.is_peer(*peer));
         peers
@@ -142,11 +140,7 @@ impl Keeper {
         (status.namespace, status.name) = (self.namespace.clone(), name.to_owned());
         (status.node, status.bytes) = (self.node, kept.bytes);
         status.building = view.is_none_or(|view| view.current.is_none());
-        let problem = kept
-            .problem
-            .as_ref()
-            .or(view.and_then(|view| view.problem.as_ref()));
-        status.problem = problem.map(|problem| problem.message.clone());
+        status.problem = kept.problem_of(view).map(|problem| problem.message.clone());
         if let Some(view) = view {
             (status.read, status.unreadable) = (view.read, view.unreadable);
             status.lag_ms = view.since.elapsed().as_millis() as u64;
@@ -177,12 +171,8 @@ impl Keeper {
     async fn learn(&self, node: &NodeViews) {
         let ticket = node.ticket();
         let actor = Cluster::new(node.parts.router.clone(), &self.namespace).raw(hosted::VIEWS, ());
-        let read = actor
-            .existing()
-            .action::<Any>(READ, ())
-            .timeout(READ_EVERY)
-            .meta();
-        let (answer, shard) = match read.await {
+        let read = actor.existing().action::<Any>(READ, ());
+        let (answer, shard) = match read.timeout(READ_EVERY).meta().await {
             Ok((answer, meta)) => (answer, meta.shard),
             Err(error) => {
                 if error.is(group::ACTOR, code::NOT_FOUND) || error.is(group::NAMESPACE, code::NOT_FOUND) {
@@ -191,11 +181,8 @@ impl Keeper {
                 return;
             }
         };
-        let placement = node
-            .parts
-            .control
-            .state()
-            .and_then(|state| state.shards.get(&shard).cloned());
+        let state = node.parts.control.state();
+        let placement = state.and_then(|state| state.shards.get(&shard).cloned());
         let (Ok(definitions), Some(at)) = (unpack::<Definitions>(answer), placement) else {
             return;
         };
@@ -231,10 +218,8 @@ impl Keeper {
                 if wanted.is_empty() && problem.is_none() && self.leave(node) {
                     return;
                 }
-                let parts = node
-                    .path_of(&self.namespace)
-                    .into_iter()
-                    .flat_map(|path| parts_of(&path));
+                let path = node.path_of(&self.namespace);
+                let parts = path.into_iter().flat_map(|path| parts_of(&path));
                 let bytes: u64 = parts.filter_map(|part| Some(part.metadata().ok()?.len())).sum();
                 self.kept
                     .send_modify(|kept| (kept.problem, kept.bytes) = (problem, bytes));
@@ -301,7 +286,13 @@ impl Keeper {
         node.on_thread(retain).await?;
         for (name, text) in wanted {
             own.followers.entry(name.clone()).or_insert_with(|| {
-                let (tasks, follower) = (Tasks::default(), Follower::new(node, self, &file, name));
+                let follower = Follower {
+                    node: node.clone(),
+                    keeper: self.clone(),
+                    file: file.clone(),
+                    name: name.clone(),
+                };
+                let tasks = Tasks::default();
                 let run = Box::pin(follower.run(text.clone(), tasks.stop().clone()));
                 node.parts
                     .tasks

@@ -97,17 +97,15 @@ impl NodeViews {
             tickets: AtomicU64::new(1),
             readers: Arc::new(Semaphore::new(READERS)),
         });
-        let folder = views
+        let files = views
             .parts
             .folder
-            .as_ref()
-            .and_then(|folder| folder.read_dir().ok());
-        for file in folder.into_iter().flatten().flatten() {
+            .iter()
+            .filter_map(|folder| folder.read_dir().ok());
+        for file in files.flatten().flatten() {
             let name = file.file_name().to_string_lossy().into_owned();
-            let bytes = name
-                .split('.')
-                .next()
-                .and_then(|hex| HEXLOWER.decode(hex.as_bytes()).ok());
+            let hex = name.split('.').next();
+            let bytes = hex.and_then(|hex| HEXLOWER.decode(hex.as_bytes()).ok());
             if let Some(namespace) = bytes.and_then(|bytes| String::from_utf8(bytes).ok()) {
                 views.keep(&namespace, None);
             }
@@ -141,11 +139,8 @@ impl NodeViews {
 
     /// Views stop while turns still have as much room as the reserve.
     fn check_disk(&self) -> Result<(), ActorError> {
-        let (node, volume, least) = (
-            self.parts.node,
-            self.parts.disk.volume(),
-            2 * self.parts.disk.reserve(),
-        );
+        let Parts { node, disk, .. } = &self.parts;
+        let (volume, least) = (disk.volume(), 2 * disk.reserve());
         if self.parts.folder.is_none() || volume.size == 0 || volume.free >= least {
             return Ok(());
         }
@@ -222,40 +217,22 @@ impl NodeViews {
 
     /// Those of the views on this node.
     pub(crate) fn statuses(&self) -> Vec<ViewStatus> {
-        self.keepers
-            .lock()
-            .values()
-            .flat_map(|keeper| keeper.statuses())
-            .collect()
+        let keepers = self.keepers.lock();
+        keepers.values().flat_map(|keeper| keeper.statuses()).collect()
     }
 
     /// Those on all nodes. A node that is late adds none.
     pub(crate) async fn all_statuses(&self) -> Vec<ViewStatus> {
-        let Some(state) = self
-            .parts
-            .control
-            .state()
-            .filter(|state| state.layouts.is_newest())
-        else {
+        let state = self.parts.control.state();
+        let Some(state) = state.filter(|state| state.layouts.is_newest()) else {
             return Vec::new();
         };
-        let others = Vec::from_iter(
-            state
-                .real_nodes()
-                .map(|node| node.id)
-                .filter(|node| self.is_peer(*node)),
-        );
         let (ask, mut asked) = (Ask::Status, Vec::new());
-        for node in others {
-            asked.push(self.ask::<Vec<ViewStatus>>(node, &ask, ANSWER_MAX));
+        for node in state.real_nodes().filter(|node| self.is_peer(node.id)) {
+            asked.push(self.ask::<Vec<ViewStatus>>(node.id, &ask, ANSWER_MAX));
         }
-        let answers = join_all(asked).await;
-        answers
-            .into_iter()
-            .flatten()
-            .flatten()
-            .chain(self.statuses())
-            .collect()
+        let answers = join_all(asked).await.into_iter().flatten().flatten();
+        answers.chain(self.statuses()).collect()
     }
 
     /// Whether it is another node that this one reaches.

@@ -10,7 +10,7 @@ use clinch_actor::database::{ViewFile, distinct};
 use clinch_actor::views::Selection;
 use clinch_types::view::{BUILDING, Select};
 use clinch_types::{ActorError, code, group};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::follower::Progress;
 use super::keeper::{Keeper, Kept};
@@ -89,11 +89,7 @@ impl<'a> Query<'a> {
             || "the file of the views".to_owned(),
             |name| format!("view `{name}`"),
         );
-        match kept
-            .problem
-            .as_ref()
-            .or(view.and_then(|view| view.problem.as_ref()))
-        {
+        match kept.problem_of(view) {
             Some(problem) if problem.code == code::FULL => (problem.clone(), Duration::ZERO),
             Some(problem) => {
                 let text = format!(
@@ -144,11 +140,7 @@ impl<'a> Query<'a> {
     pub(super) async fn run(self) -> Result<Selection, ActorError> {
         loop {
             let (file, changes) = self.until_fresh().await?;
-            let turn = timeout_at(
-                Instant::now() + RUN_MAX,
-                self.node.readers.clone().acquire_owned(),
-            )
-            .await;
+            let turn = timeout(RUN_MAX, self.node.readers.clone().acquire_owned()).await;
             let permit = turn.map_err(|_| {
                 let text = "too many slow queries of views are running: try again, and give them indexes";
                 ActorError::new(group::GUARD, code::OVERLOADED, text)
