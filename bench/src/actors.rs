@@ -100,6 +100,28 @@ impl Sleeper {
     }
 }
 
+/// Name of [`Lot`] on the wire.
+pub(crate) const LOT: &str = "lot";
+
+/// What feeds and views are measured with.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Lot {
+    title: String,
+    price: u64,
+    /// When the call of the last bid began, in milliseconds since 1970.
+    at: u64,
+}
+
+#[clinch::actor(name = "lot", sleep_after = "never")]
+impl Lot {
+    #[action]
+    fn bid(&mut self, price: u64, time: u64) -> i64 {
+        "Brass lamp, hardly used".clone_into(&mut self.title);
+        (self.price, self.at) = (price, time);
+        price.cast_signed()
+    }
+}
+
 /// An actor with schedules, which records how late they fire.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct BenchTimer {
@@ -218,6 +240,7 @@ pub(crate) fn registry() -> Registry {
         .actor::<BenchCounter>()
         .actor::<BenchTimer>()
         .actor::<Sleeper>()
+        .actor::<Lot>()
         .actor::<BenchRoom>()
         .actor::<BenchStore>()
         .actor::<KvStore>()

@@ -20,6 +20,7 @@ mod seconds;
 mod serve;
 mod targets;
 mod usage;
+mod views;
 mod volume;
 mod workloads;
 
@@ -41,7 +42,7 @@ use crate::workloads::{
 static ALLOCATOR: clinch::Allocator = clinch::Allocator;
 
 fn main() -> ExitCode {
-    // W13, W18 and W19 measure these commands of the program `clinch`, as processes of their own.
+    // W13, W18, W19 and `views` measure these commands of the program `clinch`, as processes of their own.
     match std::env::args_os().nth(1) {
         Some(command)
             if ["backup", "restore", "actors", "namespaces"]
@@ -68,6 +69,7 @@ async fn measure() -> ExitCode {
         Some(Command::Endpoint(asked)) => endpoint::run(asked).await,
         Some(Command::Compare(asked)) => compare::run(asked).await,
         Some(Command::Link(asked)) => link::run(asked).await.map(|()| true),
+        Some(Command::Views(asked)) => Box::pin(views::run(asked)).await,
         None => measure_all(cli.options.resolved()).await,
     };
     match result {

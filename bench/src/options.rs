@@ -59,6 +59,8 @@ pub(crate) enum Command {
     Compare(Compare),
     /// Call counters of a running cluster, or of another system with the same paths
     Endpoint(Endpoint),
+    /// Measure feeds and views beside searches and PostgreSQL, and print a table of ratios
+    Views(crate::views::Views),
     /// Measure a copy and calls between two regions, over a link with packet loss
     Link(crate::link::Link),
 }

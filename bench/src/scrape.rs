@@ -16,6 +16,11 @@ pub(crate) fn syncs(metrics: &str) -> Option<f64> {
     sum(metrics, SYNCS)
 }
 
+/// The bytes that a node has written to its log since its start.
+pub(crate) fn log_bytes(metrics: &str) -> Option<f64> {
+    sum(metrics, "clinch_storage_log_batch_bytes_sum")
+}
+
 /// Number of snapshots that a node has installed since its start. The metric appears with the first one.
 pub(crate) fn snapshots(metrics: &str) -> u64 {
     sum(metrics, SNAPSHOTS).unwrap_or_default() as u64

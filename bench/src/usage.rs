@@ -15,19 +15,32 @@ const TICK: Duration = Duration::from_millis(10);
 /// # Errors
 /// When there is no such process.
 pub(crate) fn cpu(pid: u32) -> anyhow::Result<Duration> {
+    cpu_at(pid, 11)
+}
+
+/// The same for the children of a process that have ended.
+///
+/// # Errors
+/// When there is no such process.
+pub(crate) fn cpu_of_children(pid: u32) -> anyhow::Result<Duration> {
+    cpu_at(pid, 13)
+}
+
+/// `field` counts from the one after the name.
+fn cpu_at(pid: u32, field: usize) -> anyhow::Result<Duration> {
     let path = format!("/proc/{pid}/stat");
     let stat = std::fs::read_to_string(&path).with_context(|| path.clone())?;
-    ticks(&stat)
+    ticks(&stat, field)
         .map(|ticks| TICK * ticks)
         .with_context(|| format!("{path} has an unknown form"))
 }
 
-fn ticks(stat: &str) -> Option<u32> {
+fn ticks(stat: &str, field: usize) -> Option<u32> {
     // The second field is the program's name in parentheses, which may itself contain blanks and parentheses.
     let (_, fields) = stat.rsplit_once(')')?;
     let mut times = fields
         .split_ascii_whitespace()
-        .skip(11)
+        .skip(field)
         .take(2)
         .map(str::parse::<u32>);
     Some(times.next()?.ok()?.saturating_add(times.next()?.ok()?))
@@ -125,8 +138,8 @@ mod tests {
     #[test]
     fn a_process_name_with_blanks_and_parentheses_does_not_shift_the_fields() {
         let stat = "7 (a (b) c) S 1 7 7 0 -1 4194560 1 2 3 4 250 50 0 0 20 0 1 0 9 10 11";
-        assert_eq!(ticks(stat), Some(300));
-        assert_eq!(ticks("7 (x"), None);
+        assert_eq!(ticks(stat, 11), Some(300));
+        assert_eq!(ticks("7 (x", 11), None);
     }
 
     #[test]

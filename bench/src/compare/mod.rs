@@ -6,7 +6,7 @@
 mod chart;
 mod etcd;
 mod npm;
-mod processes;
+pub(crate) mod processes;
 mod restate;
 mod results;
 mod rivet;

@@ -110,7 +110,7 @@ pub(super) fn version(program: &str) -> Option<String> {
 ///
 /// # Errors
 /// When the system has none left.
-pub(super) fn ports<const N: usize>() -> anyhow::Result<[u16; N]> {
+pub(crate) fn ports<const N: usize>() -> anyhow::Result<[u16; N]> {
     // All stay open until the last one is found.
     let mut open = Vec::with_capacity(N);
     for _ in 0..N {
@@ -127,7 +127,7 @@ pub(super) fn ports<const N: usize>() -> anyhow::Result<[u16; N]> {
 ///
 /// # Errors
 /// After the timeout, with the end of the log.
-pub(super) async fn answers(
+pub(crate) async fn answers(
     name: &str,
     log: &Path,
     mut ask: impl AsyncFnMut() -> bool,

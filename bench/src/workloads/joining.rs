@@ -133,7 +133,7 @@ async fn wait(bed: &Bed, what: &str, timeout: Duration, is_met: fn(&Value) -> bo
     }
 }
 
-pub(super) fn shards(status: &Value) -> &[Value] {
+pub(crate) fn shards(status: &Value) -> &[Value] {
     status["shards"].as_array().map_or(&[], Vec::as_slice)
 }
 
