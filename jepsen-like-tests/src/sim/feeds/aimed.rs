@@ -17,6 +17,8 @@ use crate::sim::{Broken, Options};
 /// The laws that a seed breaks.
 pub(in crate::sim) fn broken(options: &Options) -> Option<Broken> {
     let seed = options.seed;
+    // The run before may have begun with the older layout, which has no views.
+    clinch_types::probe::lower_limits(None);
     let (law, result) = match seed % 4 {
         _ if !are_on(options) => return None,
         0 => (AT_REST, lost_write(seed)),
