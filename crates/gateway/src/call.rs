@@ -16,6 +16,7 @@ use http::header::{AUTHORIZATION, HeaderMap, HeaderName, USER_AGENT};
 use crate::backend::{GatewayCall, Scope};
 use crate::codec::cbor::{CborError, Writer, from_json};
 use crate::codec::frames::Encoding;
+use crate::codec::plain::Plain;
 use crate::http::address::{Address, Create, Who, shown};
 use crate::http::error::HttpError;
 use crate::scoped::{self, ScopedToken};
@@ -227,6 +228,11 @@ pub(crate) fn encoding_of(headers: &HeaderMap) -> Result<Encoding, HttpError> {
             ),
         )),
     }
+}
+
+/// The encoding `plain`, which only actions have, if the request is in it.
+pub(crate) fn plain_of(headers: &HeaderMap) -> Option<Plain> {
+    Plain::of(headers.get(ENCODING)?.to_str().ok()?)
 }
 
 /// The kind of client that wrote the JSON of a request: those in JavaScript always name the encoding, tools like curl

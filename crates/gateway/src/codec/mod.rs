@@ -8,3 +8,4 @@ pub(crate) mod cbor;
 pub(crate) mod frames;
 pub(crate) mod otlp;
 pub(crate) mod percent;
+pub(crate) mod plain;

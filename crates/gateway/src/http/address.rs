@@ -216,6 +216,8 @@ struct Parameters<'q> {
     method: Option<Cow<'q, str>>,
     runner: Option<Cow<'q, str>>,
     key: Option<Cow<'q, str>>,
+    /// The key, as one parameter for each part.
+    key_parts: Vec<Cow<'q, str>>,
     input: Option<Cow<'q, str>>,
     region: Option<Cow<'q, str>>,
     crash_policy: Option<Cow<'q, str>>,
@@ -233,12 +235,20 @@ impl<'q> Parameters<'q> {
                     format!("{} has no value", shown(part)),
                 ));
             };
+            let decoded = || {
+                percent::form(value)
+                    .map_err(|e| query_error("invalid_percent_encoding", format!("{e} in {name}")))
+            };
             let parameter = match &name[PARAMETER_PREFIX.len()..] {
                 "namespace" => &mut all.namespace,
                 "method" => &mut all.method,
                 // Client generations use different names.
                 "runner" | "pool" => &mut all.runner,
                 "key" => &mut all.key,
+                "key-part" => {
+                    all.key_parts.push(decoded()?);
+                    continue;
+                }
                 "input" => &mut all.input,
                 "region" => &mut all.region,
                 "crash-policy" => &mut all.crash_policy,
@@ -254,9 +264,13 @@ impl<'q> Parameters<'q> {
             if parameter.is_some() {
                 return Err(query_error("duplicate_param", format!("{name} is given twice")));
             }
-            let value = percent::form(value)
-                .map_err(|e| query_error("invalid_percent_encoding", format!("{e} in {name}")))?;
-            *parameter = Some(value);
+            *parameter = Some(decoded()?);
+        }
+        if all.key.is_some() && !all.key_parts.is_empty() {
+            return Err(query_error(
+                "duplicate_param",
+                "give either rvt-key or rvt-key-part",
+            ));
         }
         Ok(all)
     }
@@ -343,6 +357,10 @@ fn by_query(segment: &str, bare: bool, inner: &str, query: &str) -> Result<Addre
         .ok_or_else(|| missing("rvt-namespace"))?;
     let method = parameters.method.take().ok_or_else(|| missing("rvt-method"))?;
     let key = parameters.key.take().unwrap_or_default();
+    let escaped = match std::mem::take(&mut parameters.key_parts) {
+        parts if parts.is_empty() => Key::parse_in_url(&key),
+        parts => Key::new(parts),
+    };
     let token = parameters.token.take().map(Cow::into_owned);
     let skips_ready_wait = matches!(parameters.skip_ready_wait.as_deref(), Some("true" | "1"));
     let is_like_rivetkit = method == "get" || parameters.crash_policy.is_some();
@@ -359,7 +377,7 @@ fn by_query(segment: &str, bare: bool, inner: &str, query: &str) -> Result<Addre
             ));
         }
     };
-    let (name, escaped) = (checked_name(&name)?, Key::parse_in_url(&key).map_err(key_error)?);
+    let (name, escaped) = (checked_name(&name)?, escaped.map_err(key_error)?);
     let literal = key
         .contains('\\')
         .then(|| Key::new(key.split(',')).ok())
@@ -464,6 +482,20 @@ mod tests {
 
     fn key(parts: &[&str]) -> Key {
         Key::new(parts.iter().copied()).unwrap()
+    }
+
+    #[test]
+    fn key_parts_need_no_escapes() {
+        let call = "/gateway/c/action/x?rvt-namespace=default&rvt-method=get";
+        let address = found(&format!("{call}&rvt-key-part=a%2C%5C0&rvt-key-part="));
+        let expected = key(&["a,\\0", ""]);
+        assert!(matches!(&address.who, Who::Key { key, .. } if *key == expected));
+        assert!(address.doubt.is_none());
+        refused(
+            &format!("{call}&rvt-key=a&rvt-key-part=a"),
+            "guard",
+            "query_duplicate_param",
+        );
     }
 
     #[test]

@@ -14,6 +14,7 @@ use http::{StatusCode, header};
 use super::response::JSON;
 use crate::audience::Audience;
 use crate::codec::cbor;
+use crate::codec::cbor::json::Style;
 
 /// Group of errors of the manager API and of plain routes.
 const API: &str = "api";
@@ -32,6 +33,7 @@ pub(crate) struct HttpError {
     /// The methods of the route, for `405 Method Not Allowed`.
     allow: Option<Box<str>>,
     idempotency: Option<Idempotency>,
+    style: Style,
 }
 
 impl HttpError {
@@ -103,6 +105,11 @@ impl HttpError {
         Self { idempotency, ..self }
     }
 
+    /// Sets how its metadata are written.
+    pub(crate) fn with_style(self, style: Style) -> Self {
+        Self { style, ..self }
+    }
+
     /// The error as this audience may read it.
     pub(crate) fn shown_to(mut self, audience: Audience) -> Self {
         audience.limit(&mut self.error);
@@ -143,7 +150,7 @@ impl HttpError {
             let metadata = &mut self.error.metadata;
             metadata.get_or_insert_with(|| retry_after(RETRY_AFTER_MS));
         }
-        body_of(&self.error)
+        body_of(&self.error, self.style)
     }
 
     /// The bytes of a response that closes the connection, for one from which no request is read.
@@ -195,6 +202,7 @@ impl From<ActorError> for HttpError {
             error,
             allow: None,
             idempotency: None,
+            style: Style::Marked,
         }
     }
 }
@@ -220,7 +228,7 @@ pub(crate) fn is_refused_token(error: &ActorError) -> bool {
 }
 
 /// `{"group","code","message","metadata"?}`.
-fn body_of(error: &ActorError) -> Vec<u8> {
+fn body_of(error: &ActorError, style: Style) -> Vec<u8> {
     let mut out = Vec::with_capacity(64 + error.message.len());
     out.extend_from_slice(b"{\"group\":");
     cbor::json::string(&error.group, &mut out);
@@ -232,7 +240,7 @@ fn body_of(error: &ActorError) -> Vec<u8> {
         let end = out.len();
         out.extend_from_slice(b",\"metadata\":");
         // Metadata that is not CBOR is a bug of the server, and must not hide the error itself.
-        if let Err(fault) = cbor::json::write(metadata, &mut out) {
+        if let Err(fault) = cbor::json::write_as(metadata, style, &mut out) {
             tracing::warn!(%fault, "the metadata of an error is not CBOR and is left out");
             out.truncate(end);
         }
@@ -270,7 +278,7 @@ mod tests {
         let mut error = ActorError::new("user", "rate_limited", "Rate \"limit\" exceeded\n");
         // {"limit": 100}
         error.metadata = Some(vec![0xa1, 0x65, b'l', b'i', b'm', b'i', b't', 0x18, 100]);
-        let value: serde_json::Value = serde_json::from_slice(&body_of(&error)).unwrap();
+        let value: serde_json::Value = serde_json::from_slice(&body_of(&error, Style::Marked)).unwrap();
         assert_eq!(
             value,
             serde_json::json!({"group": "user", "code": "rate_limited", "message": "Rate \"limit\" exceeded\n",
@@ -282,7 +290,7 @@ mod tests {
     fn broken_metadata_is_left_out_and_the_error_stays() {
         let mut error = ActorError::new("user", "x", "y");
         error.metadata = Some(vec![0xa1, 0x65]);
-        let value: serde_json::Value = serde_json::from_slice(&body_of(&error)).unwrap();
+        let value: serde_json::Value = serde_json::from_slice(&body_of(&error, Style::Marked)).unwrap();
         assert_eq!(
             value,
             serde_json::json!({"group": "user", "code": "x", "message": "y"})

@@ -2,7 +2,7 @@
 //!
 //! Values that JSON lacks are written as `JSON.stringify` does, or as markers of the protocol: BigInt and bytes as
 //! markers of the oldest generation, dates as ISO text, sets and maps as `{}`, undefined as null (and an undefined
-//! member not at all).
+//! member not at all). [`Style::Plain`] has no markers.
 
 use std::borrow::Cow;
 
@@ -15,18 +15,42 @@ use super::{
     is_safe, scan, tag, whole,
 };
 
+/// How a client reads the values that JSON or JavaScript lacks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Style {
+    /// As markers.
+    Marked,
+    /// Integers of any size as numbers, bytes as an array of numbers, and collections with their content.
+    Plain,
+}
+
 /// Appends `item` to `out` as JSON.
 ///
 /// # Errors
 /// Unless `item` is exactly one CBOR item with UTF-8 texts; `out` may then end in part of it.
 pub(crate) fn write(item: &[u8], out: &mut Vec<u8>) -> Result<(), CborError> {
-    write_with(item, false, out)
+    write_as(item, Style::Marked, out)
+}
+
+/// As [`write()`], in this style.
+pub(crate) fn write_as(item: &[u8], style: Style, out: &mut Vec<u8>) -> Result<(), CborError> {
+    write_item(item, style, style == Style::Plain, out)
 }
 
 /// As [`write()`]. With `shows_collections`, a `Map` becomes an object and a `Set` an array, where JavaScript writes `{}`.
 pub(crate) fn write_with(item: &[u8], shows_collections: bool, out: &mut Vec<u8>) -> Result<(), CborError> {
+    write_item(item, Style::Marked, shows_collections, out)
+}
+
+fn write_item(
+    item: &[u8],
+    style: Style,
+    shows_collections: bool,
+    out: &mut Vec<u8>,
+) -> Result<(), CborError> {
     whole(item)?;
     Writer {
+        style,
         shows_collections,
         bytes: item,
         at: 0,
@@ -69,6 +93,7 @@ struct Writer<'a, 'o> {
     at: usize,
     /// Whether this is inside of a member name, which is not a text and is written as JSON.
     in_key: bool,
+    style: Style,
     shows_collections: bool,
     out: &'o mut Vec<u8>,
 }
@@ -114,12 +139,21 @@ impl<'a> Writer<'a, '_> {
     }
 
     fn big_int(&mut self, digits: &str) {
+        if self.style == Style::Plain {
+            self.out.extend_from_slice(digits.as_bytes());
+            return;
+        }
         self.out.extend_from_slice(b"[\"$BigInt\",\"");
         self.out.extend_from_slice(digits.as_bytes());
         self.out.extend_from_slice(b"\"]");
     }
 
     fn uint8_array(&mut self, content: &[u8]) {
+        if self.style == Style::Plain {
+            let numbers = Vec::from_iter(content.iter().map(u8::to_string)).join(",");
+            self.out.extend_from_slice(format!("[{numbers}]").as_bytes());
+            return;
+        }
         self.out.extend_from_slice(b"[\"$Uint8Array\",\"");
         self.out.extend_from_slice(STANDARD.encode(content).as_bytes());
         self.out.extend_from_slice(b"\"]");
@@ -184,7 +218,7 @@ impl<'a> Writer<'a, '_> {
             self.item()?;
             items += 1;
         }
-        if begins && items == 2 {
+        if begins && items == 2 && self.style == Style::Marked {
             // An array `["$x", …]` of the user must not be read as a marker. A second `$` escapes it.
             self.out.insert(from + 1, b'$');
         }
@@ -446,6 +480,13 @@ mod tests {
         let depth = DEPTH_MAX - 1;
         let deep = [vec![0xa1; depth], vec![0; depth + 1]].concat();
         assert!(json(&deep).len() < 100);
+    }
+
+    #[test]
+    fn plain_bytes_are_numbers() {
+        let mut out = Vec::new();
+        write_as(&[0x82, 0x43, 1, 2, 255, 0x40], Style::Plain, &mut out).unwrap();
+        assert_eq!(out, b"[[1,2,255],[]]");
     }
 
     #[test]

@@ -6,16 +6,18 @@ use std::fmt::Write as _;
 use axum::extract::Request;
 use axum::response::Response;
 use bytes::Bytes;
-use clinch_types::{ActorError, CallMeta, CallOp, CallReply, code, group, limits};
+use clinch_types::{ActorError, CallMeta, CallOp, CallReply, Target, code, group, limits};
 use http::HeaderValue;
 use http::header::HeaderName;
 
 use crate::audience::Audience;
 use crate::call::{self, broken_output};
 use crate::codec::bare;
+use crate::codec::cbor::json::Style;
 use crate::codec::cbor::rewrite::{arguments, inbound, outbound};
 use crate::codec::cbor::{self, CborError, Writer, from_json};
 use crate::codec::frames::Encoding;
+use crate::codec::plain::Plain;
 use crate::http::address::Address;
 use crate::http::body::ACTION_MAX;
 use crate::http::error::HttpError;
@@ -38,7 +40,11 @@ pub(crate) fn answer(
         return Err(ActorError::too_long("action name", name.len(), limits::ACTION_NAME_MAX).into());
     }
     let (parts, body) = request.into_parts();
-    let encoding = call::encoding_of(&parts.headers)?;
+    let plain = call::plain_of(&parts.headers);
+    let (encoding, style) = match plain {
+        Some(_) => (Encoding::Json, Style::Plain),
+        None => (call::encoding_of(&parts.headers)?, Style::Marked),
+    };
     let modern = call::undoes_markers(&address, &parts.headers);
     let is_trusted = call::is_trusted(gateway, &parts.headers, address.token.as_deref());
     let mut call = call::of_request(gateway, &parts.headers, address.who, address.token)?;
@@ -49,7 +55,10 @@ pub(crate) fn answer(
     let (writer, extensions) = (call::writer_of(&parts.headers), parts.extensions);
     Ok(async move {
         let body = gateway.bodies.read(body, ACTION_MAX).await?;
-        let (version, args) = decode(encoding, writer, &body.bytes)?;
+        let (version, args) = match plain {
+            Some(plain) => (0, decode_plain(&plain, &body.bytes, &mut call.request.target)?),
+            None => decode(encoding, writer, &body.bytes)?,
+        };
         // The connection can use its buffer again. Otherwise it would allocate a new one for each request.
         drop(body);
         call.request.op = CallOp::Action { name, args };
@@ -57,10 +66,10 @@ pub(crate) fn answer(
         let _permit = gateway.admit()?;
         let (reply, idempotency) = idempotency::send(gateway, call, key).await;
         gateway.metrics.action_seconds.record(began.elapsed());
-        let reply = reply.map_err(|error| error.shown_to(Audience::new(is_trusted)));
+        let reply = reply.map_err(|error| error.shown_to(Audience::new(is_trusted)).with_style(style));
         let response = reply.and_then(|reply| {
             per_actor::note_id(&extensions, reply.meta.actor);
-            encode(encoding, version, modern, &reply)
+            encode(encoding, style, version, modern, &reply)
         });
         idempotency::tell(response, idempotency)
     })
@@ -95,6 +104,21 @@ fn decode(encoding: Encoding, writer: Writer, body: &Bytes) -> Result<(u16, Vec<
     }
 }
 
+/// The arguments in the encoding `plain`. Gives its input to a target that may be created.
+fn decode_plain(plain: &Plain, body: &[u8], target: &mut Target) -> Result<Vec<u8>, HttpError> {
+    let decoded = plain
+        .decode(body)
+        .map_err(|e| HttpError::malformed(e.to_string()))?;
+    if let Target::Key {
+        create: Some(create), ..
+    } = target
+        && decoded.input.is_some()
+    {
+        create.input = decoded.input;
+    }
+    Ok(decoded.args)
+}
+
 /// Undoes markers in arguments that came as JSON. Arguments without any are not copied.
 fn unwrapped(args: Vec<u8>) -> Result<Vec<u8>, CborError> {
     if args.is_empty() {
@@ -108,7 +132,13 @@ fn unwrapped(args: Vec<u8>) -> Result<Vec<u8>, CborError> {
 }
 
 /// The response in the encoding of the request.
-fn encode(encoding: Encoding, version: u16, modern: bool, reply: &CallReply) -> Result<Response, HttpError> {
+fn encode(
+    encoding: Encoding,
+    style: Style,
+    version: u16,
+    modern: bool,
+    reply: &CallReply,
+) -> Result<Response, HttpError> {
     // Clients refuse a response without the member.
     let output = cbor::or_undefined(&reply.output);
     if output.len() > limits::REPLY_MAX {
@@ -123,7 +153,7 @@ fn encode(encoding: Encoding, version: u16, modern: bool, reply: &CallReply) -> 
         ));
     }
     let mut response = match encoding {
-        Encoding::Json => json_output(output)?,
+        Encoding::Json => json_output(output, style)?,
         Encoding::Cbor => {
             let output = outbound(output, modern).map_err(broken_output)?;
             let mut out = Vec::with_capacity(output.len() + 8);
@@ -143,10 +173,10 @@ fn encode(encoding: Encoding, version: u16, modern: bool, reply: &CallReply) -> 
 }
 
 /// The output of an action as `{"output":…}`.
-pub(crate) fn json_output(output: &[u8]) -> Result<Response, HttpError> {
+pub(crate) fn json_output(output: &[u8], style: Style) -> Result<Response, HttpError> {
     let mut out = Vec::with_capacity(output.len() + 16);
     out.extend_from_slice(b"{\"output\":");
-    cbor::json::write(output, &mut out).map_err(broken_output)?;
+    cbor::json::write_as(output, style, &mut out).map_err(broken_output)?;
     out.push(b'}');
     Ok(respond(JSON, out))
 }

@@ -392,7 +392,7 @@ impl Inspected<'_> {
             return Err(HttpError::malformed("args is not an array"));
         }
         let output = self.output_of(CallOp::Action { name, args }).await?;
-        json_output(cbor::or_undefined(&output))
+        json_output(cbor::or_undefined(&output), cbor::json::Style::Marked)
     }
 }
 
