@@ -13,9 +13,10 @@
 //! | `axum_app` | a node inside a web application |
 //! | `own_routes` | all commands of `clinch`, with an asynchronous set-up and HTTP routes of the program |
 //! | `chat` | a chat room in a browser page: raw HTTP and raw WebSockets of one actor |
+//! | `shop` | actors with an OpenAPI description; `.ci/openapi-client` calls them from Python |
 //! | `agent` | an agent that streams a model's answer piece by piece |
 //!
-//! `tests/examples.rs` runs each of them as a program and checks its output.
+//! `tests/examples.rs` runs the others as a program and checks its output.
 
 /// The scenarios `guides` of `.ci/runners` run the TypeScript examples.
 #[cfg(doctest)]
@@ -68,6 +69,8 @@ mod guides {
     /// Has no Rust code: `node/tests/cli` runs its commands.
     #[doc = include_str!("../../docs/guide/http.md")]
     struct Http;
+    #[doc = include_str!("../../docs/guide/openapi.md")]
+    struct OpenApi;
     /// `.ci/runners` runs its retry loops.
     #[doc = include_str!("../../docs/guide/idempotency.md")]
     struct Idempotency;

@@ -40,6 +40,7 @@
 //! |---|---|
 //! | `mimalloc` (default) | `Allocator`, which a program may choose as its global allocator |
 //! | `typescript` | TypeScript types of Rust actors for the npm client, and the command `typescript` |
+//! | `openapi` | an OpenAPI description of Rust actors for generated clients, and the command `openapi` |
 //! | `sql` | an SQLite database in each actor that asks for one: `c.sql()`; also [`Views`] |
 //! | `s3` | backups in S3-compatible object stores |
 //! | `postgres` | `actors find --follow --into`, which keeps a table in PostgreSQL current |
@@ -98,6 +99,8 @@ pub use clinch_actor::{AsMapKey, FailedSend, Items, KvIter, List, Map, MapKey, M
 pub use clinch_actor::{
     Flow, FlowCall, FlowEntry, FlowHandle, FlowHistory, FlowStatus, Receive, Step, StepCall, Winner,
 };
+#[cfg(feature = "openapi")]
+pub use clinch_actor::{OpenApiError, schemars};
 #[cfg(feature = "typescript")]
 pub use clinch_actor::{TypeScriptError, WideIntegers, ts_rs};
 #[doc(inline)]

@@ -60,6 +60,8 @@ pub use define::args::{Args, ArgsWriter};
 pub use define::erased::{ActionInfo, ActionKind, ActorType, Hook, StateArc, UnreadArguments};
 pub use define::event::{Emits, EmittedBy, Event};
 pub use define::key::{FromKey, FromKeyPart, IntoKey, KeyPart, ShardedKey};
+#[cfg(feature = "openapi")]
+pub use define::openapi::OpenApiError;
 pub use define::options::{ActorOptions, Durability, OptionsError};
 pub use define::registry::{Registry, RegistryError};
 pub use define::typed::TypeOf;
@@ -72,6 +74,9 @@ pub use handle::socket::RawSocket;
 pub use handle::{Call, CallWithMeta, IDEMPOTENCY_KEY_MAX, IntoWallMs, RawHandle};
 pub use raw_http::body::{Body, BodySender};
 pub use raw_http::{HttpAnswer, HttpAsked, serve_request};
+/// The crate whose derive macro gives a type its schema.
+#[cfg(feature = "openapi")]
+pub use schemars;
 /// The crate whose derive macro gives a type its TypeScript definition.
 #[cfg(feature = "typescript")]
 pub use ts_rs;
@@ -106,8 +111,25 @@ macro_rules! __typescript {
     };
 }
 
-/// Generated code that is left out without the feature `typescript`.
-#[cfg(not(feature = "typescript"))]
+/// The code that `#[actor(openapi)]` generates, with the feature on.
+#[cfg(feature = "openapi")]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __openapi {
+    ($($code:tt)*) => { $($code)* };
+}
+
+/// The code that `#[actor(openapi)]` generates, with the feature off.
+#[cfg(not(feature = "openapi"))]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __openapi {
+    ($($code:tt)*) => {
+        compile_error!("`#[actor(openapi)]` needs the feature `openapi` of the crate `clinch`");
+    };
+}
+
+/// Generated code that is left out without its feature.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __nothing {
@@ -135,6 +157,18 @@ macro_rules! __sql {
 /// Items that generated code refers to. Not part of the public interface: they change without notice.
 #[doc(hidden)]
 pub mod __private {
+    #[cfg(not(feature = "openapi"))]
+    pub use crate::__nothing as if_openapi;
+    pub use crate::__openapi as openapi;
+    #[cfg(feature = "openapi")]
+    pub use crate::__openapi as if_openapi;
+    #[cfg(feature = "openapi")]
+    pub use crate::define::openapi::{
+        ActionApi, ActorApi, ErrorInOpenApi, ErrorSchemas, InOpenApi, Raised, TellApi, Undescribed,
+    };
+    #[cfg(feature = "openapi")]
+    pub use schemars::SchemaGenerator;
+
     #[cfg(not(feature = "typescript"))]
     pub use crate::__nothing as if_typescript;
     pub use crate::__sql as sql;

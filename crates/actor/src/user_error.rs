@@ -1,7 +1,7 @@
 //! Enums whose variants are errors of the application.
 //!
 //! Invariant: a variant is sent as an ordinary error of the group `user`, so clients need nothing new to read it.
-//! Not here: the derive macro (`clinch-macros`), their TypeScript types (`define::typescript`).
+//! Not here: the derive macro (`clinch-macros`), their descriptions (`define::typescript`, `define::openapi`).
 
 use std::collections::BTreeMap;
 

@@ -25,7 +25,7 @@ const DURATIONS: [&str; 11] = [
     "on_destroy_timeout",
 ];
 
-const KNOWN: &str = "name, version, events(..), vars, sql, sql_max, migrate_timeout, durability, reentrant, region, typescript, handle, crate, action_timeout, sleep_after, \
+const KNOWN: &str = "name, version, events(..), vars, sql, sql_max, migrate_timeout, durability, reentrant, region, typescript, openapi, handle, crate, action_timeout, sleep_after, \
                      queue_max, state_max, kv_max, request_body_max, connect_timeout, disconnect_timeout, vars_timeout, background_timeout, create_timeout, on_create_timeout, on_wake_timeout, on_sleep_timeout, on_destroy_timeout";
 
 /// The parsed arguments of the attribute.
@@ -39,6 +39,8 @@ pub(crate) struct ActorAttr {
     pub(crate) sql: Option<syn::Expr>,
     /// Whether the actor describes its types for TypeScript.
     pub(crate) typescript: bool,
+    /// Whether the actor describes its actions for OpenAPI.
+    pub(crate) openapi: bool,
     pub(crate) handle: Option<Ident>,
     pub(crate) krate: Path,
     /// Statements that set fields of `__options`.
@@ -54,6 +56,7 @@ impl ActorAttr {
             vars: None,
             sql: None,
             typescript: false,
+            openapi: false,
             handle: None,
             krate: syn::parse_quote!(::clinch),
             options: Vec::new(),
@@ -112,6 +115,7 @@ impl ActorAttr {
             }
             "reentrant" => self.options.push(quote!(__options.reentrant = true;)),
             "typescript" => self.typescript = true,
+            "openapi" => self.openapi = true,
             "handle" => self.handle = Some(meta.value()?.parse::<LitStr>()?.parse()?),
             "crate" => self.krate = meta.value()?.parse::<LitStr>()?.parse()?,
             "sleep_after" => {

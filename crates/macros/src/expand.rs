@@ -119,6 +119,7 @@ fn generate(ident: &Ident, attr: &ActorAttr, block: &ItemImpl, found: &Found) ->
         vars,
         sql,
         typescript,
+        openapi,
         handle,
         krate,
         options,
@@ -150,7 +151,8 @@ fn generate(ident: &Ident, attr: &ActorAttr, block: &ItemImpl, found: &Found) ->
     let emits = events
         .iter()
         .map(|event| quote_spanned!(event.span()=> impl #krate::__private::Emits<#event> for #actor {}));
-    let typescript = typescript.then(|| crate::typescript::tell(&found.actions, events, actor, krate));
+    let typescript = typescript.then(|| crate::describe::typescript(&found.actions, events, actor, krate));
+    let openapi = openapi.then(|| crate::describe::openapi(&found.actions, &found.hooks, actor, krate));
     let sql = sql
         .as_ref()
         .map(|list| quote!(#krate::__private::sql! { let __spec = __spec.sql(&(#list)[..]); }));
@@ -178,6 +180,7 @@ fn generate(ident: &Ident, attr: &ActorAttr, block: &ItemImpl, found: &Found) ->
                 #(#workflows)*
                 #sql
                 #typescript
+                #openapi
                 __spec
             }
         }

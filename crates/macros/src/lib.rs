@@ -6,6 +6,7 @@
 
 mod attr;
 mod conns;
+mod describe;
 mod event;
 mod expand;
 mod handle;
@@ -13,7 +14,6 @@ mod key;
 mod method;
 mod names;
 mod returns;
-mod typescript;
 mod user_error;
 mod workflow;
 
@@ -45,6 +45,7 @@ use syn::parse_macro_input;
 /// | `vars` | none | The type of `c.vars()`, created with `Default` at each wake. |
 /// | `sql` | none | The SQL migrations, as a list of strings. Requires the `sql` feature. |
 /// | `typescript` | off | Exports TypeScript types. Arguments, results and events must derive `ts_rs::TS`. |
+/// | `openapi` | off | Describes the actions in OpenAPI. Arguments, results, fields of errors and the input must derive `schemars::JsonSchema`. |
 /// | `handle` | the type's name plus `Handle` | The name of the generated handle type, as a string. |
 /// | `crate` | `"::clinch"` | The path of the Clinch crate in generated code. |
 /// | `durability` | `"replicated"` | What a crash may lose: also `"may lose 10s"` (any duration) or `"may lose everything"`. |

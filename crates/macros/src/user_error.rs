@@ -111,7 +111,7 @@ pub(crate) fn derive(item: &DeriveInput) -> syn::Result<TokenStream> {
         sent.push(quote!(#ident::#pattern => #private::Error::user(#code, __message) #(#with)*,));
         read.push(quote!(#code => { #(#takes)* ::core::option::Option::Some(#ident::#pattern) }));
     }
-    let typescript = typescript(ident, &variants, &private);
+    let descriptions = [TYPESCRIPT, OPENAPI].map(|names| description(ident, &variants, names, &private));
     Ok(quote! {
         #[allow(unused_variables, non_shorthand_field_patterns, clippy::all, clippy::pedantic, reason = "generated code")]
         const _: () = {
@@ -141,28 +141,49 @@ pub(crate) fn derive(item: &DeriveInput) -> syn::Result<TokenStream> {
             }
 
             #(#wrapped)*
-            #typescript
+            #(#descriptions)*
         };
     })
 }
 
-/// Only an actor with `typescript` needs the fields to have TypeScript types. `for<'a>` delays the check of the bounds until then.
-fn typescript(ident: &Ident, variants: &[Variant<'_>], private: &TokenStream) -> TokenStream {
+/// The items of `__private` that one kind of description uses, in the order in which [`description`] names them.
+type Items = [&'static str; 6];
+
+const TYPESCRIPT: Items = [
+    "if_typescript",
+    "ErrorInTypeScript",
+    "InTypeScript",
+    "spelt",
+    "Types",
+    "ErrorVariants",
+];
+const OPENAPI: Items = [
+    "if_openapi",
+    "ErrorInOpenApi",
+    "InOpenApi",
+    "schema",
+    "SchemaGenerator",
+    "ErrorSchemas",
+];
+
+/// Only an actor with `typescript` or `openapi` needs a description of the fields. `for<'a>` delays the check of the bounds until then.
+fn description(ident: &Ident, variants: &[Variant<'_>], items: Items, private: &TokenStream) -> TokenStream {
+    let [if_feature, of_error, of_field, describe, known, output] = items.map(|name| format_ident!("{name}"));
     let own = || variants.iter().filter(|variant| variant.message.is_some());
     let types = own().flat_map(|variant| &variant.fields).map(|(_, _, ty)| ty);
     let described = own().map(|Variant { code, fields, .. }| {
         let fields = fields
             .iter()
-            .map(|(name, _, ty)| quote!((#name, <#ty as #private::InTypeScript>::spelt(__types))));
+            .map(|(name, _, ty)| quote!((#name, <#ty as #private::#of_field>::#describe(__types))));
         quote!((#code, ::std::vec![#(#fields),*]))
     });
     let name = ident.to_string();
     quote! {
-        #private::if_typescript! {
-            impl #private::ErrorInTypeScript for #ident where #(for<'__a> #types: #private::InTypeScript,)* {
+        #private::#if_feature! {
+            impl #private::#of_error for #ident where #(for<'__a> #types: #private::#of_field,)* {
                 const NAME: &'static str = #name;
 
-                fn variants(__types: &mut #private::Types) -> #private::ErrorVariants {
+                fn variants(__types: &mut #private::#known) -> #private::#output {
                     ::std::vec![#(#described),*]
                 }
             }

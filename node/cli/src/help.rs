@@ -3,7 +3,7 @@
 use clap::Command;
 
 const GROUPS: [(&str, &str); 6] = [
-    ("Develop", "new dev up typescript completions"),
+    ("Develop", "new dev up typescript openapi completions"),
     ("Deploy", "init setup start runner config cert reload doctor"),
     (
         "Actors",

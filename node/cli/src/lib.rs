@@ -111,6 +111,8 @@ enum Command {
     Cert(cert::Args),
     Doctor(doctor::Args),
     Completions(commands::completions::Args),
+    #[cfg(feature = "openapi")]
+    Openapi(commands::openapi::Args),
     #[cfg(feature = "typescript")]
     Typescript(commands::typescript::Args),
 }
@@ -224,6 +226,8 @@ fn run(arguments: &ArgMatches, app: App, extension: Extension) -> Outcome {
             Command::Cert(args) => cert::run(&args).await,
             Command::Doctor(args) => doctor::run(args, &app.registry).await,
             Command::Completions(args) => commands::completions::run(&args, extension.commands()),
+            #[cfg(feature = "openapi")]
+            Command::Openapi(commands::openapi::Args {}) => commands::openapi::run(&app.registry),
             #[cfg(feature = "typescript")]
             Command::Typescript(args) => commands::typescript::run(&args, &app.registry),
         }

@@ -145,6 +145,7 @@ fn commands_page_is_generated_from_the_help() {
         new += &match helps.remove(&command) {
             Some(help) => section_of(section, &help, &shared),
             None if command == "typescript" && !cfg!(feature = "typescript") => format!("{HEADING}{section}"),
+            None if command == "openapi" && !cfg!(feature = "openapi") => format!("{HEADING}{section}"),
             None => panic!("the program has no command `{command}`"),
         };
     }

@@ -147,7 +147,7 @@ pub(super) static SUITES: [Suite; 20] = [
     },
     Suite {
         name: "openapi",
-        about: "requests made from /openapi.json get no status 5xx",
+        about: "a generated Python client calls actors; requests made from /openapi.json get no status 5xx",
         lane: Lane::Pages,
         uses_build: true,
         run: openapi,
@@ -305,6 +305,9 @@ fn manual(job: &Job<'_>) -> Result<Tally> {
 }
 
 fn openapi(job: &Job<'_>) -> Result<Tally> {
+    let mut client = script(job, "openapi-client");
+    client.args(["--program", &program(job, "examples/shop")]);
+    whole(job, OPENAPI_MAX, client.env("CLINCH_CI_PORT", port(job, 81)))?;
     let mut script = script(job, "openapi");
     script.args(["--clinch", &program(job, "clinch")]);
     whole(job, OPENAPI_MAX, script.env("CLINCH_CI_PORT", port(job, 80)))

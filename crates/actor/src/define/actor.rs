@@ -165,6 +165,8 @@ pub struct Spec<A: Actor> {
     pub(crate) conns: ConnTable<A>,
     pub(crate) workflows: Vec<Workflow>,
     pub(crate) schema: Option<Arc<dyn crate::database::Schema>>,
+    #[cfg(feature = "openapi")]
+    pub(crate) openapi: Option<super::openapi::TellApi>,
     #[cfg(feature = "typescript")]
     pub(crate) typescript: Option<crate::TellTypes>,
 }
@@ -219,6 +221,8 @@ impl<A: Actor> Spec<A> {
             conns: ConnTable::default(),
             workflows: Vec::new(),
             schema: None,
+            #[cfg(feature = "openapi")]
+            openapi: None,
             #[cfg(feature = "typescript")]
             typescript: None,
         }
@@ -408,6 +412,15 @@ impl<A: Actor> Spec<A> {
     #[must_use]
     pub fn sql(mut self, migrations: &[&'static str]) -> Self {
         self.schema = Some(Arc::new(crate::database::Migrations::new(migrations)));
+        self
+    }
+
+    /// Sets the function that describes the actions for OpenAPI.
+    #[cfg(feature = "openapi")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn openapi(mut self, tell: super::openapi::TellApi) -> Self {
+        self.openapi = Some(tell);
         self
     }
 

@@ -88,6 +88,11 @@ pub trait ActorType: Send + Sync + 'static {
     /// # Errors
     /// `actor.invalid_request` naming the argument that does not fit.
     fn check_arguments(&self, action: usize, args: &[u8]) -> Result<UnreadArguments, Error>;
+    /// The function that describes the actions for OpenAPI, if there is one.
+    #[cfg(feature = "openapi")]
+    fn openapi(&self) -> Option<super::openapi::TellApi> {
+        None
+    }
     /// The function that describes the TypeScript types, if there is one.
     #[cfg(feature = "typescript")]
     fn typescript(&self) -> Option<crate::TellTypes> {

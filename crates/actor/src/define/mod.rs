@@ -6,6 +6,8 @@ mod connection_hooks;
 pub(crate) mod erased;
 pub(crate) mod event;
 pub(crate) mod key;
+#[cfg(feature = "openapi")]
+pub(crate) mod openapi;
 pub(crate) mod options;
 pub(crate) mod outcome;
 pub(crate) mod registry;

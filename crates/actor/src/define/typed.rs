@@ -219,6 +219,11 @@ impl<A: Actor> ActorType for TypeOf<A> {
         &self.spec.infos
     }
 
+    #[cfg(feature = "openapi")]
+    fn openapi(&self) -> Option<super::openapi::TellApi> {
+        self.spec.openapi
+    }
+
     #[cfg(feature = "typescript")]
     fn typescript(&self) -> Option<crate::TellTypes> {
         self.spec.typescript

@@ -16,6 +16,8 @@ pub(crate) mod namespaces;
 mod namespaces_limit;
 mod namespaces_rm;
 pub(crate) mod nodes;
+#[cfg(feature = "openapi")]
+pub(crate) mod openapi;
 mod recover_quorum;
 pub(crate) mod regions;
 pub(crate) mod reload;
