@@ -50,13 +50,25 @@ struct Line {
     key: String,
 }
 
+/// The objects of a list: one after the other, or in arrays.
+fn lines_of(text: &str) -> serde_json::Result<Vec<Line>> {
+    let values = serde_json::Deserializer::from_str(text);
+    if text.trim_start().starts_with('[') {
+        let arrays: serde_json::Result<Vec<Vec<Line>>> = values.into_iter::<Vec<Line>>().collect();
+        Ok(arrays?.into_iter().flatten().collect())
+    } else {
+        values.into_iter::<Line>().collect()
+    }
+}
+
 /// The actors in the file of `--list`, with the ids that their lines have.
 pub(crate) fn read_list(list: &Path, within: &InNamespace) -> Outcome<BTreeSet<(Name, Option<ActorId>)>> {
     let read = || {
         let text = text::decode(&input::read_or_stdin(list, LIST_MIB)?)?;
         let mut lines = BTreeSet::new();
-        for line in serde_json::Deserializer::from_str(&text).into_iter() {
-            let line: Line = line.context("these are not the lines of `clinch actors find --json`")?;
+        for line in lines_of(&text)
+            .context("these are not the lines of `clinch actors find --json`, nor an array of them")?
+        {
             let name = Name {
                 namespace: line.namespace.unwrap_or_else(|| within.name().to_owned()),
                 actor_type: line.name,

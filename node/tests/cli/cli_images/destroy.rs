@@ -29,6 +29,8 @@ fn destroy_takes_the_list_of_find_asks_and_can_be_repeated() {
     site.refuses("destroy --list list", 1, "Destroy 3 actors");
     let count = |line: &str, member: &str| site.json(line)[member].as_array().unwrap().len();
     assert_eq!(count("destroy --list list --dry-run", "would_destroy"), 3);
+    site.write("array", format!(" [{}]", found.trim().replace('\n', ",\n")));
+    assert_eq!(count("destroy --list array --dry-run", "would_destroy"), 3);
     assert_eq!(count("destroy counter a --dry-run", "would_destroy"), 1);
     assert_eq!(count("ls counter", "actors"), 4);
 
