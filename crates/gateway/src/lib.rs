@@ -47,6 +47,7 @@ mod socket;
 mod state;
 mod table;
 
+pub use self::http::address::input_in_query;
 pub use self::http::cors::as_sent as origins_as_sent;
 pub use self::http::open_to::OpenTo;
 pub use self::http::tls::{Tls, TlsError};

@@ -6,12 +6,13 @@ use clap::{ArgMatches, Command, CommandFactory as _};
 use futures_util::future::LocalBoxFuture;
 
 pub use super::exit::{Failure, Kind, Outcome, ResultExt};
+pub use super::local::ports::free_port;
 pub use super::local::process::Process;
 pub use super::local::ready::tail;
 pub use super::local::reservation::PortReservation;
 pub use super::remote::{Aim, Remote, base_in};
 pub use super::terminal::{Progress, grouped, print, say, table};
-pub use clinch_server::internal::file::{setting, settings};
+pub use clinch_server::internal::file::{FAULTS_CONFIG, setting, settings};
 pub use clinch_server::internal::input;
 pub use clinch_server::internal::open_files::raise as raise_open_files;
 pub use clinch_server::internal::signals::asked_to_end;

@@ -151,6 +151,11 @@ impl Remote {
         self.timeout
     }
 
+    /// Whether a flag or a variable names a gateway or a cluster.
+    pub fn is_given(&self) -> bool {
+        self.gateway.is_some() || path(self.authority.cluster.as_deref()).is_some()
+    }
+
     /// The flags with which another command reaches the same cluster, without any secret.
     pub(crate) fn address_flags(&self) -> Vec<&str> {
         let gateway = self.gateway.as_deref().filter(|url| !url.contains('@'));

@@ -8,7 +8,7 @@ use crate::cli_support::nodes::Nodes;
 use crate::cli_support::{CALM, PATIENCE, clinch, program, run_command, stdout_of, text};
 
 /// The exit code, the JSON on stdout, and stderr.
-fn run_in(dir: &Path, args: &[&str]) -> (i32, Value, String) {
+pub(crate) fn run_in(dir: &Path, args: &[&str]) -> (i32, Value, String) {
     let mut command = clinch(args);
     command.current_dir(dir);
     let output = run_command(command, 3 * PATIENCE);
@@ -111,7 +111,7 @@ fn bench_counts_each_answer_and_event_over_tls_and_refuses_mistakes() {
 }
 
 /// Runs `clinch faults` in a folder of the repository. Returns its exit code, its report and its page.
-fn faults(folder: &str, load: &str, more: &[&str]) -> (i32, Value, String) {
+pub(crate) fn faults(folder: &str, load: &str, more: &[&str]) -> (i32, Value, String) {
     let dir = tempfile::tempdir().unwrap();
     let mut args = vec![
         "faults",

@@ -58,6 +58,7 @@ mod cli_storage;
 mod cli_stuck;
 mod cli_test;
 mod cli_tools;
+mod cli_tools_embedded;
 mod cli_tutorial;
 #[cfg(feature = "sql")]
 mod cli_views;

@@ -13,7 +13,7 @@ use http::Uri;
 use http::header::{HeaderMap, HeaderName};
 
 use super::error::HttpError;
-use crate::codec::cbor::{CborError, rewrite};
+use crate::codec::cbor::{CborError, Writer, from_json, rewrite};
 use crate::codec::percent;
 
 const TARGET: HeaderName = HeaderName::from_static("x-rivet-target");
@@ -312,6 +312,14 @@ impl<'q> Parameters<'q> {
             pool: self.runner.map(Cow::into_owned),
         })
     }
+}
+
+/// The value of `rvt-input` for an input in JSON, which is read like the arguments of a call.
+///
+/// # Errors
+/// When the text is no JSON.
+pub fn input_in_query(json: &str) -> serde_json::Result<String> {
+    Ok(URL_SAFE_NO_PAD.encode(from_json::convert(json.as_bytes(), Writer::Any)?))
 }
 
 fn decode_input(text: &str) -> Result<Input, HttpError> {

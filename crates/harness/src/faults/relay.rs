@@ -49,6 +49,11 @@ impl Relay {
         self.0.dropped.load(Ordering::Relaxed)
     }
 
+    /// Whether anybody but the nodes has sent a packet.
+    pub fn has_clients(&self) -> bool {
+        self.0.ends.lock().values().any(|end| end.node.is_none())
+    }
+
     /// Drops these packets from now on, and no others.
     pub fn set(&self, drops: Drops) {
         *self.0.drops.lock() = drops;
@@ -125,5 +130,10 @@ mod tests {
         for (at, from) in [(1, 2), (0, 1)] {
             assert_eq!(nodes[at].0.recv_from(&mut [0]).await.unwrap(), (1, nodes[from].1));
         }
+        assert!(!relay.has_clients());
+        let client = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        client.send_to(b"x", nodes[0].1).await.unwrap();
+        nodes[0].0.recv_from(&mut [0]).await.unwrap();
+        assert!(relay.has_clients());
     }
 }

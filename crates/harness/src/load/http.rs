@@ -84,6 +84,17 @@ impl Http {
             .map(drop)
     }
 
+    /// Connects without any request, for a server that is no gateway. With TLS, the first request may connect again.
+    ///
+    /// # Errors
+    /// `http.connect`.
+    pub async fn connect_silently(&mut self) -> Result<(), Failure> {
+        let opening = Box::pin(connect(&self.address, self.tls.clone()));
+        let opened = tokio::time::timeout(self.timeout, opening).await;
+        self.connection = Some(opened.map_err(|late| Failure::refused("http.connect", late.to_string()))??);
+        Ok(())
+    }
+
     /// A new connection for another protocol.
     ///
     /// # Errors
@@ -115,7 +126,22 @@ impl Http {
         uri: &Uri,
         body: &[u8],
     ) -> Result<(StatusCode, &[u8]), Failure> {
-        self.write_request(method, uri, body);
+        self.send_with(method, uri, "\r\ncontent-type: application/json", body)
+            .await
+    }
+
+    /// As [`Http::send`], with these headers instead of the type JSON. Each has a line break before it.
+    ///
+    /// # Errors
+    /// As [`Http::send`].
+    pub async fn send_with(
+        &mut self,
+        method: &str,
+        uri: &Uri,
+        headers: &str,
+        body: &[u8],
+    ) -> Result<(StatusCode, &[u8]), Failure> {
+        self.write_request(method, uri, headers, body);
         self.timer.as_mut().reset(Instant::now() + self.timeout);
         // After a failure the connection is closed: a late response would be taken for that of the next request.
         let open = self.connection.take().filter(is_idle);
@@ -151,10 +177,9 @@ impl Http {
         }
     }
 
-    fn write_request(&mut self, method: &str, uri: &Uri, body: &[u8]) {
+    fn write_request(&mut self, method: &str, uri: &Uri, headers: &str, body: &[u8]) {
         use std::io::Write;
         let path = uri.path_and_query().map_or("/", |path| path.as_str());
-        let rest = "\r\ncontent-type: application/json\r\ncontent-length: ";
         self.buffer.clear();
         for part in [
             method,
@@ -163,7 +188,8 @@ impl Http {
             " HTTP/1.1\r\nhost: ",
             &self.address,
             &self.authorization,
-            rest,
+            headers,
+            "\r\ncontent-length: ",
         ] {
             self.buffer.extend_from_slice(part.as_bytes());
         }

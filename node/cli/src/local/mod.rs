@@ -8,7 +8,7 @@
 //! Not here: the load on the cluster (`demo`), the output for users (`commands::up`).
 
 mod files;
-mod ports;
+pub(super) mod ports;
 pub(super) mod process;
 pub(super) mod ready;
 mod regions;
@@ -29,6 +29,7 @@ use clinch_transport::{CertBundle, PeerId};
 use clinch_types::{NodeId, ShardId};
 use parking_lot::Mutex;
 use serde_json::Value;
+use tokio::process::Command;
 use tokio::time::Instant;
 
 pub use clinch_server::internal::certificates::CLIENT;
@@ -238,6 +239,11 @@ impl LocalCluster {
         files::cert_dir(&self.options.dir)
     }
 
+    /// The configuration file of a node.
+    pub fn config(&self, node: NodeId) -> PathBuf {
+        files::config(&self.options.dir, node)
+    }
+
     /// The log file of a node.
     pub fn log(&self, node: NodeId) -> PathBuf {
         files::log(&self.options.dir, node)
@@ -334,11 +340,29 @@ impl LocalCluster {
         program: &Path,
         variables: BTreeMap<String, String>,
     ) -> anyhow::Result<()> {
+        let mut command = Command::new(program);
+        command
+            .args(["start", "--config"])
+            .arg(self.config(node))
+            .args(&self.node(node)?.arguments);
+        self.restart_with(node, command, variables)
+    }
+
+    /// As [`LocalCluster::restart_as`], with any command that runs a node from [`LocalCluster::config`].
+    ///
+    /// # Errors
+    /// As [`LocalCluster::restart`].
+    #[doc(hidden)]
+    pub fn restart_with(
+        &self,
+        node: NodeId,
+        command: Command,
+        variables: BTreeMap<String, String>,
+    ) -> anyhow::Result<()> {
         let mut process = self.node(node)?.process.lock();
         if let Some(running) = process.as_ref().filter(|p| p.exited().is_none()) {
             anyhow::bail!("node {node} is already running (pid {})", running.pid());
         }
-        let config = files::config(&self.options.dir, node);
         let log = self.log(node);
         let mut environment = self.options.environment.clone();
         environment.extend(variables);
@@ -354,7 +378,7 @@ impl LocalCluster {
                 .entry("CLINCH_HTTP_STOP_DELAY_MS".into())
                 .or_insert_with(|| "0".into());
         }
-        let started = Process::start(program, &self.node(node)?.arguments, &config, &log, &environment);
+        let started = Process::start(command, &log, &environment);
         *process = Some(Arc::new(
             started.with_context(|| format!("starting node {node}"))?,
         ));

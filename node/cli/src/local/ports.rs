@@ -100,7 +100,7 @@ fn is_free(place: Place) -> bool {
 }
 
 /// A port that is free for both TCP and UDP.
-pub(crate) fn free_port() -> anyhow::Result<u16> {
+pub fn free_port() -> anyhow::Result<u16> {
     Ok(free()?.gateway.port())
 }
 

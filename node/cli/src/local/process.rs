@@ -35,18 +35,15 @@ pub struct Process {
 }
 
 impl Process {
-    /// Runs `program start --config config` with additional arguments. Its output is appended to `log`.
+    /// Runs the command of a node. Its output is appended to `log`.
     pub(super) fn start(
-        program: &Path,
-        arguments: &[String],
-        config: &Path,
+        mut command: Command,
         log: &Path,
         environment: &BTreeMap<String, String>,
     ) -> anyhow::Result<Self> {
         let open = File::options().create(true).append(true).open(log);
         let log = open.with_context(|| format!("log file {}", log.display()))?;
-        let mut command = Command::new(program);
-        command.arg("start").arg("--config").arg(config).args(arguments);
+        let program = command.as_std().get_program().to_owned();
         command.stdout(log.try_clone()?).stderr(log);
         // `CLINCH_*` variables of the parent are not meant for its nodes.
         for (name, _) in std::env::vars_os() {

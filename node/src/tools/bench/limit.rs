@@ -130,7 +130,7 @@ impl Resources {
             (
                 "unknown",
                 "Unknown, because the nodes have not reported their use. \
-                 That needs an admin token, and nodes of this release."
+                 That needs a gateway, an admin token, and nodes of this release."
                     .to_owned(),
             )
         } else if verdict == Some(Verdict::TooSlow) {

@@ -7,6 +7,8 @@ use anyhow::{Context as _, anyhow, bail};
 use clinch_harness::load::Stream;
 use futures_util::{SinkExt as _, StreamExt as _, stream};
 use parking_lot::Mutex;
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -16,6 +18,7 @@ use tokio_tungstenite::{WebSocketStream, client_async_with_config};
 
 use super::caller::{OPENING_MAX, Target};
 use super::mix::Listen;
+use super::template::Draw;
 
 /// The time for subscriptions to arrive, and for the last events.
 const SETTLE: Duration = Duration::from_millis(300);
@@ -81,12 +84,13 @@ async fn subscribe(target: &Target, listen: &Listen, number: u16) -> anyhow::Res
         .await
         .map_err(|failure| anyhow!(failure.text))?;
     let gateway: http::Uri = target.gateways[usize::from(number) % target.gateways.len()].parse()?;
-    let url = format!(
-        "ws://{}{}{}",
-        gateway.authority().context("no host")?,
-        listen.path,
-        u64::from(number) % listen.keys.count
-    );
+    let path = listen.request.uri(&mut Draw {
+        keys: &listen.keys,
+        key: u64::from(number) % listen.keys.count,
+        earlier: number.into(),
+        rng: &mut StdRng::from_os_rng(),
+    })?;
+    let url = format!("ws://{}{path}", gateway.authority().context("no host")?);
     let mut request = ClientRequestBuilder::new(url.parse()?)
         .with_sub_protocol("rivet")
         .with_sub_protocol("rivet_encoding.json");

@@ -1,4 +1,4 @@
-//! `clinch bench`: loads any action of a running cluster.
+//! `clinch bench`: loads any action of a running cluster, or any URL of its program.
 //!
 //! Invariant: the result counts every call that was answered.
 
@@ -7,6 +7,7 @@ mod limit;
 mod listeners;
 mod mix;
 mod report;
+mod request;
 mod search;
 mod steps;
 mod template;
@@ -22,26 +23,44 @@ use clinch::cli::extension::{
 use self::caller::Target;
 use self::listeners::Listeners;
 use self::report::Report;
+use self::request::Server;
 use self::steps::Run;
 use super::between;
 
-/// Load an action of a running cluster, and write a page with the result
+/// Load an action or a URL of a running cluster, and write a page with the result
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "It changes the actors that it calls, and creates those that are missing. The arguments may have the placeholders \
-                  {{key}}, {{random-key}}, {{int 1 100}}, {{text 20}} and {{uuid}}.\n\nExamples:\n  clinch bench counter increment '[1]'\n  \
-                  clinch bench cart add '[\"{{uuid}}\", {{int 1 9}}]' --rate 2000\n  clinch bench --mix mix.toml --find-limit 50ms"
+    after_help = "It changes the actors that it calls, and creates those that are missing. Arguments, input, URL, headers and body may have the \
+                  placeholders {{key}}, {{random-key}}, {{seq}}, {{int 1 100}}, {{text 20}} and {{uuid}}.\n\nExamples:\n  clinch bench counter increment '[1]'\n  \
+                  clinch bench cart add '[\"{{uuid}}\", {{int 1 9}}]' --rate 2000\n  \
+                  clinch bench auction bid '[{{seq}}]' --input '{\"title\": \"Lamp\"}'\n  \
+                  clinch bench --url 'http://localhost:3000/carts/{{key}}' --method PUT --body '[\"apple\"]'\n  clinch bench --mix mix.toml --find-limit 50ms"
 )]
 pub(crate) struct Args {
     /// Type of the actors
-    #[arg(value_name = "TYPE", required_unless_present = "mix")]
+    #[arg(value_name = "TYPE", required_unless_present_any = ["mix", "url"])]
     actor: Option<String>,
     /// The action
-    #[arg(required_unless_present = "mix")]
+    #[arg(required_unless_present_any = ["mix", "url"])]
     action: Option<String>,
     /// Its arguments, as a JSON array
     args: Option<String>,
-    /// File with several actions and listeners (TOML)
+    /// Input for the actors that are created
+    #[arg(long, value_name = "JSON", allow_negative_numbers = true, conflicts_with_all = ["mix", "url"])]
+    input: Option<String>,
+    /// Call this URL instead of an action, or this path at the gateways. It gets no token
+    #[arg(long, conflicts_with_all = ["actor", "mix"])]
+    url: Option<String>,
+    /// Method for the URL; default: GET, and POST with a body
+    #[arg(long, conflicts_with_all = ["actor", "mix"])]
+    method: Option<String>,
+    /// Header for the URL, as in `Authorization: Bearer abc`; may be repeated
+    #[arg(long = "header", value_name = "HEADER", conflicts_with_all = ["actor", "mix"])]
+    headers: Vec<String>,
+    /// Body for the URL: JSON, unless a header names another type
+    #[arg(long, allow_hyphen_values = true, conflicts_with_all = ["actor", "mix"])]
+    body: Option<String>,
+    /// File with several calls and listeners (TOML)
     #[arg(long, value_name = "FILE", conflicts_with = "actor")]
     mix: Option<PathBuf>,
     /// Number of actors; each call goes to a random one
@@ -128,15 +147,21 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         .iter()
         .map(|listen| u64::from(listen.connections))
         .sum();
-    check_machine(args, u64::from(callers) + sockets).usage()?;
-    say(&format!(
-        "This changes the actors that it calls, in namespace {:?} at {}:",
-        target.namespace,
-        target.gateways.join(", ")
-    ));
+    check_machine(
+        args,
+        u64::from(callers) * target.mix.servers.len() as u64 + sockets,
+    )
+    .usage()?;
+    say("This changes the actors that it calls:");
     for call in &target.mix.calls {
+        let gateways = target.gateways.join(", ");
+        let place = match call.request.server {
+            Server::Gateway => format!(" in namespace {:?} at {gateways}", target.namespace),
+            Server::Routes => format!(" at {gateways}"),
+            Server::Origin(_) => String::new(),
+        };
         say(&format!(
-            "  {} with the keys {1}-0 to {1}-{2}",
+            "  {}{place}, with the keys {1}-0 to {1}-{2}",
             call.name,
             args.prefix,
             call.keys.count - 1

@@ -1,8 +1,8 @@
-//! The arguments of a call: JSON with placeholders, such as `["{{key}}", {{int 1 100}}]`.
+//! A part of a call, with placeholders, such as the arguments `["{{key}}", {{int 1 100}}]`.
 
 use std::fmt::Write as _;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use rand::distr::{Alphanumeric, SampleString as _};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -15,11 +15,23 @@ pub(super) struct Keys {
     pub(super) count: u64,
 }
 
+/// What the placeholders of one call are filled from.
+pub(super) struct Draw<'a> {
+    pub(super) keys: &'a Keys,
+    /// The number of the called actor.
+    pub(super) key: u64,
+    /// The calls that all callers have begun before this one.
+    pub(super) earlier: u64,
+    pub(super) rng: &'a mut StdRng,
+}
+
 enum Part {
     Literal(String),
     Key,
     RandomKey,
     Int(i64, i64),
+    /// The number of the first call.
+    Seq(i64),
     Text(usize),
     Uuid,
 }
@@ -31,6 +43,8 @@ fn placeholder(text: &str) -> Option<Part> {
         ["key"] => Some(Part::Key),
         ["random-key"] => Some(Part::RandomKey),
         ["uuid"] => Some(Part::Uuid),
+        ["seq"] => Some(Part::Seq(1)),
+        ["seq", first] => first.parse().ok().map(Part::Seq),
         ["int", least, most] => {
             let (least, most) = (least.parse().ok()?, most.parse().ok()?);
             (least <= most).then_some(Part::Int(least, most))
@@ -45,7 +59,20 @@ fn placeholder(text: &str) -> Option<Part> {
 }
 
 impl Template {
-    pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
+    pub(super) fn text(text: &str) -> anyhow::Result<Self> {
+        Self::parse(text, false)
+    }
+
+    /// `what` names it in an error.
+    pub(super) fn json(what: &str, text: &str) -> anyhow::Result<Self> {
+        let template = Self::parse(text, true)?;
+        serde_json::from_str::<serde_json::Value>(&template.sample()).with_context(|| {
+            format!("{what} must be JSON, with quotes around texts as in '[1, \"{{{{key}}}}\"]', and not {text:.200}")
+        })?;
+        Ok(template)
+    }
+
+    fn parse(text: &str, is_json: bool) -> anyhow::Result<Self> {
         let (mut parts, mut rest) = (Vec::new(), text);
         while let Some((mut before, (name, after))) = rest
             .split_once("{{")
@@ -53,49 +80,59 @@ impl Template {
         {
             let Some(part) = placeholder(name) else {
                 bail!(
-                    "{{{{{name}}}}} is no placeholder. They are: key, random-key, uuid, int LEAST MOST, and text LENGTH up to {TEXT_MAX}"
+                    "{{{{{name}}}}} is no placeholder. They are: key, random-key, uuid, seq, seq FIRST, int LEAST MOST, and text LENGTH up to {TEXT_MAX}"
                 );
             };
             rest = after;
             // In a TOML array, a number can only be written with quotes.
-            if let (Part::Int(..), Some(start), Some(end)) =
-                (&part, before.strip_suffix('"'), after.strip_prefix('"'))
+            if let (true, Part::Int(..) | Part::Seq(_), Some(start), Some(end)) =
+                (is_json, &part, before.strip_suffix('"'), after.strip_prefix('"'))
             {
                 (before, rest) = (start, end);
             }
             parts.extend([Part::Literal(before.to_owned()), part]);
         }
         parts.push(Part::Literal(rest.to_owned()));
-        let (template, mut sample) = (Self(parts), String::new());
-        template.write(
-            &mut sample,
-            &Keys {
+        Ok(Self(parts))
+    }
+
+    /// Adds texts without placeholders at both ends.
+    pub(super) fn between(mut self, before: &str, after: &str) -> Self {
+        self.0.insert(0, Part::Literal(before.to_owned()));
+        self.0.push(Part::Literal(after.to_owned()));
+        self
+    }
+
+    /// The text of some call, to check its form.
+    pub(super) fn sample(&self) -> String {
+        self.filled(&mut Draw {
+            keys: &Keys {
                 prefix: "key".into(),
                 count: 1,
             },
-            0,
-            &mut StdRng::seed_from_u64(0),
-        );
-        let wrong = || {
-            format!("the arguments {text:.200} are no JSON array: write them as in '[1, \"{{{{key}}}}\"]'")
-        };
-        ensure!(
-            serde_json::from_str::<serde_json::Value>(&sample)
-                .with_context(wrong)?
-                .is_array(),
-            wrong()
-        );
-        Ok(template)
+            key: 0,
+            earlier: 0,
+            rng: &mut StdRng::seed_from_u64(0),
+        })
     }
 
-    /// Appends the arguments for a call of the actor with this number.
-    pub(super) fn write(&self, out: &mut String, keys: &Keys, key: u64, rng: &mut StdRng) {
+    pub(super) fn filled(&self, draw: &mut Draw<'_>) -> String {
+        let mut out = String::new();
+        self.write(&mut out, draw);
+        out
+    }
+
+    /// Replaces `out` by the text of a call.
+    pub(super) fn write(&self, out: &mut String, draw: &mut Draw<'_>) {
+        let (keys, key, earlier, rng) = (draw.keys, draw.key, draw.earlier, &mut *draw.rng);
+        out.clear();
         for part in &self.0 {
             let _never_fails = match part {
                 Part::Literal(text) => out.write_str(text),
                 Part::Key => write!(out, "{}-{key}", keys.prefix),
                 Part::RandomKey => write!(out, "{}-{}", keys.prefix, rng.random_range(0..keys.count)),
                 Part::Int(least, most) => write!(out, "{}", rng.random_range(*least..=*most)),
+                Part::Seq(first) => write!(out, "{}", i128::from(*first) + i128::from(earlier)),
                 Part::Text(length) => out.write_str(&Alphanumeric.sample_string(rng, *length)),
                 Part::Uuid => {
                     let hex = format!("{:032x}", rng.random::<u128>());
@@ -120,24 +157,28 @@ mod tests {
 
     #[test]
     fn placeholders_are_filled_and_all_else_stays() {
-        let template = Template::parse(r#"["{{key}}", {"n":{{int 7 7}}}, "{{ int -2 -2 }}", "to {{random-key}}", 123456789012345678901]"#).unwrap();
-        let (mut out, keys) = (
-            String::new(),
-            Keys {
+        let template = Template::json("it", r#"["{{key}}", {"n":{{int 7 7}}}, "{{ int -2 -2 }}", "to {{random-key}}", 123456789012345678901, "{{seq}}", "n{{seq 10}}"]"#).unwrap();
+        let out = template.filled(&mut Draw {
+            keys: &Keys {
                 prefix: "k".into(),
                 count: 1,
             },
+            key: 5,
+            earlier: 3,
+            rng: &mut StdRng::seed_from_u64(1),
+        });
+        assert_eq!(
+            out,
+            r#"["k-5", {"n":7}, -2, "to k-0", 123456789012345678901, 4, "n13"]"#
         );
-        template.write(&mut out, &keys, 5, &mut StdRng::seed_from_u64(1));
-        assert_eq!(out, r#"["k-5", {"n":7}, -2, "to k-0", 123456789012345678901]"#);
         for wrong in [
-            "1",
+            "[{{seq one}}]",
             "[{{key}}]",
             "[{{int 2 1}}]",
             r#"["{{kye}}"]"#,
             r#"["{{text 9999999}}"]"#,
         ] {
-            assert!(Template::parse(wrong).is_err(), "{wrong}");
+            assert!(Template::json("it", wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The one address that a load gets. It passes each connection to a gateway that runs, and can lose its answers.
+//! The proxy that a load gets. It passes each connection to a server that runs, and can lose its answers.
 
 use std::io;
 use std::sync::Arc;
@@ -12,53 +12,49 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::exchange::{Exchange, Received};
-use super::regressions::Actions;
+use super::requests::Requests;
 
 pub(super) struct Balancer {
-    pub(super) url: String,
-    gateways: Vec<String>,
     is_losing: AtomicBool,
     /// Loses half of the answers. A fixed pattern could hit only the reads of a load.
     rng: Mutex<StdRng>,
     answers: AtomicU64,
     lost: AtomicU64,
-    actions: Mutex<Actions>,
+    pub(super) requests: Mutex<Requests>,
 }
 
 impl Balancer {
-    /// It runs until the process ends.
-    pub(super) async fn start(gateways: Vec<String>) -> io::Result<Arc<Self>> {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let balancer = Arc::new(Self {
-            url: format!("http://{}", listener.local_addr()?),
-            gateways,
+    pub(super) fn new() -> Arc<Self> {
+        Arc::new(Self {
             is_losing: false.into(),
             rng: StdRng::from_os_rng().into(),
             answers: 0.into(),
             lost: 0.into(),
-            actions: Mutex::default(),
-        });
-        let shared = balancer.clone();
+            requests: Mutex::default(),
+        })
+    }
+
+    /// Returns a URL that leads to these servers until the process ends.
+    pub(super) async fn listen(self: &Arc<Self>, servers: Arc<[String]>) -> io::Result<String> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let (url, shared) = (format!("http://{}", listener.local_addr()?), self.clone());
         tokio::spawn(async move {
-            for turn in (0..shared.gateways.len()).cycle() {
+            for turn in (0..servers.len()).cycle() {
                 match listener.accept().await {
-                    Ok((client, _)) => drop(tokio::spawn(shared.clone().serve(client, turn))),
+                    Ok((client, _)) => {
+                        drop(tokio::spawn(shared.clone().serve(client, servers.clone(), turn)))
+                    }
                     // Too many files are open.
                     Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
                 }
             }
         });
-        Ok(balancer)
+        Ok(url)
     }
 
     /// The answers to successful calls that were lost so far.
     pub(super) fn lost(&self) -> u64 {
         self.lost.load(Ordering::Relaxed)
-    }
-
-    /// The calls of each action since the last time.
-    pub(super) fn take_actions(&self) -> Actions {
-        std::mem::take(&mut self.actions.lock())
     }
 
     /// The pieces of successful answers, and the events, that have passed.
@@ -70,47 +66,53 @@ impl Balancer {
         self.is_losing.store(is_losing, Ordering::Relaxed);
     }
 
-    async fn serve(self: Arc<Self>, client: TcpStream, turn: usize) -> io::Result<()> {
-        for url in self.gateways.iter().cycle().skip(turn).take(self.gateways.len()) {
-            if let Ok(gateway) = TcpStream::connect(url.trim_start_matches("http://")).await {
-                return self.forward(client, gateway).await;
+    async fn serve(
+        self: Arc<Self>,
+        client: TcpStream,
+        servers: Arc<[String]>,
+        turn: usize,
+    ) -> io::Result<()> {
+        for url in servers.iter().cycle().skip(turn).take(servers.len()) {
+            if let Ok(server) = TcpStream::connect(url.trim_start_matches("http://")).await {
+                return self.forward(client, server).await;
             }
         }
         Ok(())
     }
 
-    async fn forward(&self, mut client: TcpStream, mut gateway: TcpStream) -> io::Result<()> {
+    async fn forward(&self, mut client: TcpStream, mut server: TcpStream) -> io::Result<()> {
         client.set_nodelay(true)?;
-        gateway.set_nodelay(true)?;
-        let ((mut from_client, mut to_client), (mut from_gateway, mut to_gateway)) =
-            (client.split(), gateway.split());
+        server.set_nodelay(true)?;
+        let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
+            (client.split(), server.split());
         let exchange = Mutex::new(Exchange::default());
         let requests = async {
             let mut buffer = vec![0; 8 << 10];
             while let read @ 1.. = from_client.read(&mut buffer).await? {
-                exchange.lock().sent(&buffer[..read], &mut self.actions.lock());
-                to_gateway.write_all(&buffer[..read]).await?;
+                exchange.lock().sent(&buffer[..read], &mut self.requests.lock());
+                to_server.write_all(&buffer[..read]).await?;
             }
-            to_gateway.shutdown().await?;
+            to_server.shutdown().await?;
             std::future::pending().await
         };
         let answers = async {
             let mut buffer = vec![0; 16 << 10];
-            while let read @ 1.. = from_gateway.read(&mut buffer).await? {
+            while let read @ 1.. = from_server.read(&mut buffer).await? {
                 let received = exchange
                     .lock()
-                    .received(&buffer[..read], &mut self.actions.lock());
+                    .received(&buffer[..read], &mut self.requests.lock());
                 if received == Received::Answer
                     && self.is_losing.load(Ordering::Relaxed)
                     && self.rng.lock().random()
                 {
                     self.lost.fetch_add(1, Ordering::Relaxed);
-                    break;
+                    return Ok(());
                 }
                 self.answers
                     .fetch_add(u64::from(received != Received::Other), Ordering::Relaxed);
                 to_client.write_all(&buffer[..read]).await?;
             }
+            exchange.lock().closed(&mut self.requests.lock());
             Ok(())
         };
         tokio::select! {

@@ -6,9 +6,12 @@ mod balancer;
 mod calls;
 mod exchange;
 mod kinds;
+mod launch;
 mod overview;
 mod regressions;
 mod report;
+mod requests;
+mod routes;
 mod run;
 mod site;
 mod strike;
@@ -28,6 +31,7 @@ use rand::{Rng as _, SeedableRng as _};
 use tokio::time::Instant;
 
 use self::kinds::Fault;
+use self::launch::Launch;
 use self::report::{INTERRUPTED, PAGE, Report};
 use self::run::Run;
 use self::site::{Code, NODES, Site};
@@ -38,6 +42,7 @@ use self::site::{Code, NODES, Site};
     after_help = "Load and check are shell commands. They get CLINCH_ENDPOINT, and a folder for their files in CLINCH_FAULTS_DIR. The load \
                   must go on after errors until it gets SIGTERM. The check must exit with 0. No root is needed.\n\nExamples:\n  \
                   clinch faults --minutes 2 --load ./load.sh --check ./check.sh --program target/release/shop\n  \
+                  clinch faults --load ./load.sh --check ./check.sh --program target/release/shop --args 'serve {{config}} {{address}}'\n  \
                   clinch faults --minutes 2 --load ./load.sh --check ./check.sh --next 'node new.mjs' -- node server.mjs"
 )]
 pub(crate) struct Args {
@@ -53,6 +58,14 @@ pub(crate) struct Args {
     /// Your program with Rust actors; default: this one
     #[arg(long, value_name = "PATH")]
     program: Option<PathBuf>,
+    /// Its arguments, with `{{address}}` or `{{port}}` for a server of its own; default: `start --config {{config}}`
+    #[arg(
+        long = "args",
+        value_name = "WORDS",
+        default_value = "start --config {{config}}"
+    )]
+    #[arg(hide_default_value = true, allow_hyphen_values = true, requires = "program", value_parser = Launch::parse)]
+    launch: Launch,
     /// Next version to deploy and roll back: a program, or with runners their command
     #[arg(long, value_parser = command)]
     next: Option<String>,
@@ -228,7 +241,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         .usage()?;
     say(&format!(
         "three nodes at {}, with --seed {}. Left out:\n  {}",
-        site.balancer.url,
+        site.endpoint,
         plan.seed,
         plan.left_out.join("\n  ")
     ));

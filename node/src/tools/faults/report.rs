@@ -14,6 +14,8 @@ pub(super) const PAGE: &str = "report.html";
 pub(super) const INTERRUPTED: &str = "the run was interrupted before its check";
 /// The kinds of errors in the text.
 const ERRORS_SHOWN: usize = 3;
+/// The versions of a run, in their order.
+const VERSIONS: [&str; 3] = ["first", "next", "first again"];
 
 pub(super) fn line(span: &Span) -> String {
     format!("{:7.1} s  {}: {}", span.from, span.kind, span.text)
@@ -130,12 +132,32 @@ impl Report<'_> {
             "calls": self.run.calls.succeeded(),
             "failedCalls": self.run.calls.failed(),
             "errors": self.errors(),
+            "requests": self.run.regressions.borrow().versions,
             "faults": *self.run.phases.borrow(),
             "notTested": self.not_tested(),
             "leftOut": self.run.plan.left_out,
             "notReached": self.not_reached(),
             "dir": self.dir.to_string_lossy(),
         })
+    }
+
+    fn requests_table(&self) -> String {
+        let regressions = self.run.regressions.borrow();
+        let rows = regressions
+            .versions
+            .iter()
+            .zip(VERSIONS)
+            .flat_map(|(requests, code)| {
+                requests.iter().map(move |(name, outcomes)| {
+                    [
+                        code.to_owned(),
+                        name.clone(),
+                        grouped(outcomes.sent),
+                        grouped(outcomes.succeeded),
+                    ]
+                })
+            });
+        page::table(["code", "action or route", "sent", "succeeded"], rows)
     }
 
     pub(super) fn page(&self) -> String {
@@ -169,7 +191,8 @@ impl Report<'_> {
             );
         let body = format!(
             "<pre>{}</pre>\n<p>Seed {}. The logs are beside this page. The nodes have counted the calls, including those between actors.</p>\n\
-             <h2>Time line</h2>\n{}<h2>Faults</h2>\n{}<h2>Errors that the nodes have seen</h2>\n{}<h2>Not tested</h2>\n{}",
+             <h2>Time line</h2>\n{}<h2>Faults</h2>\n{}<h2>Requests of the load</h2>\n{}\
+             <h2>Errors that the nodes have seen</h2>\n{}<h2>Not tested</h2>\n{}",
             escaped(
                 self.failure
                     .clone()
@@ -178,6 +201,7 @@ impl Report<'_> {
             run.plan.seed,
             page::time_line("Faults", &spans, &run.calls.seconds.borrow(), &[]),
             page::table(["from (s)", "to (s)", "fault", "what was done", "effect"], faults),
+            self.requests_table(),
             page::table(["call", "error", "count", "last message"], errors),
             page::table(["fault and reason"], missed.map(|text| [text]))
         );

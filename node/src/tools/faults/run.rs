@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::calls::Calls;
 use super::kinds::{Effect, Fault};
 use super::regressions::Regressions;
+use super::requests::ByName;
 use super::site::{NODES, STOP_MAX, Site, items};
 use super::strike::Strike;
 use super::{Args, Plan};
@@ -75,7 +76,11 @@ impl Run<'_> {
         NODES
             .into_iter()
             .try_for_each(|node| self.site.start_node(node))?;
-        self.site.recover().await.context("the cluster does not start")?;
+        self.site.recover().await.context(if self.args.program.is_some() {
+            "the cluster does not start. The program must run a node with `Settings::load`, and --args gives it its arguments"
+        } else {
+            "the cluster does not start"
+        })?;
         say("the load runs");
         let (load, length) = (
             Group(self.site.shell("load", &self.args.load)?),
@@ -113,7 +118,7 @@ impl Run<'_> {
             has_begun,
             self.with_output(
                 "load",
-                "the load did nothing: no call at CLINCH_ENDPOINT has succeeded. \
+                "the load did nothing: no call of an actor has succeeded. \
                  Your actors come from --program, or from the command after `--`"
             )
         );
@@ -196,10 +201,10 @@ impl Run<'_> {
             let from = began.elapsed();
             if let Some((_, kind, which, code)) = deploys.next_if(|(at, ..)| *at <= from) {
                 self.serve(load, PERIOD).await?;
-                self.end_version()?;
+                self.end_version(load).await?;
                 let deploy = async {
                     self.site.deploy(code.clone()).await?;
-                    let _of_both_versions = self.site.balancer.take_actions();
+                    let _of_both_versions = self.take_requests();
                     Ok(Effect::of(
                         "calls served afterwards",
                         self.serve(load, PERIOD).await?,
@@ -245,14 +250,29 @@ impl Run<'_> {
                 || load.process.exited().is_some_and(|status| !status.success()),
             "the load has ended before the roll-back. It must make calls until it gets SIGTERM"
         );
-        self.end_version()?;
-        Ok(loaded)
+        self.end_version(load).await?;
+        Ok(match load.process.exited() {
+            None => began.elapsed(),
+            Some(_) => loaded,
+        })
     }
 
-    fn end_version(&self) -> anyhow::Result<()> {
-        self.regressions
-            .borrow_mut()
-            .end_version(self.site.balancer.take_actions())
+    /// The requests since the last time.
+    fn take_requests(&self) -> ByName {
+        std::mem::take(&mut self.site.balancer.requests.lock().by_name)
+    }
+
+    /// Judges the requests of a version. Those that have only failed during faults first get time without any.
+    async fn end_version(&self, load: Load<'_>) -> anyhow::Result<()> {
+        let began = Instant::now();
+        let has_doubts = || {
+            let requests = self.site.balancer.requests.lock();
+            self.regressions.borrow().has_doubts(&requests.by_name)
+        };
+        while has_doubts() && began.elapsed() < load.patience && load.process.exited().is_none() {
+            self.serve(load, PERIOD).await?;
+        }
+        self.regressions.borrow_mut().end_version(self.take_requests())
     }
 
     async fn strike(&self, fault: Fault, rng: &mut StdRng) -> anyhow::Result<()> {
@@ -277,6 +297,7 @@ impl Run<'_> {
     /// Lets the load run without faults, in periods of this length, until it has got answers and no new errors. Returns the calls that
     /// have succeeded, or 0 if the load has ended.
     async fn serve(&self, load: Load<'_>, period: Duration) -> anyhow::Result<u64> {
+        self.site.balancer.requests.lock().end_fault();
         self.calls.refresh().await;
         let (began, calls, answers) = (
             Instant::now(),
@@ -291,9 +312,10 @@ impl Run<'_> {
                 .regressions
                 .borrow_mut()
                 .period(&before, &self.calls.totals.borrow())?;
-            // Schedules make calls without the load. Only a load with the Rust client never uses the balancer.
+            // Schedules make calls without the load. The Rust client does not use the balancer.
+            let is_unseen = answers == 0 || self.site.relay.has_clients();
             let is_served =
-                self.calls.succeeded() > calls && (answers == 0 || self.site.balancer.answers() > answers);
+                self.calls.succeeded() > calls && (is_unseen || self.site.balancer.answers() > answers);
             if is_served && is_clean {
                 return Ok(self.calls.succeeded() - calls);
             }
@@ -326,6 +348,7 @@ impl Run<'_> {
             text,
         };
         say(&super::report::line(&span));
+        self.site.balancer.requests.lock().begin_fault();
         self.phases.borrow_mut().push(Phase {
             span,
             effect: Effect::default(),

@@ -3,24 +3,27 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use clinch::cli::extension::{Process, settings, tail};
+use clinch::cli::extension::{FAULTS_CONFIG, PortReservation, Process, free_port, settings, tail};
 use clinch::cli::local::{CLIENT, LocalCluster, LocalOptions};
 use clinch_client::HttpClient;
 use clinch_harness::faults::Relay;
 use clinch_types::NodeId;
 use http::Method;
 use serde_json::Value;
+use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio::time::Instant;
 
 use super::Args;
 use super::balancer::Balancer;
+use super::launch::Launch;
 
 pub(super) const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const RECOVER_MAX: Duration = Duration::from_secs(90);
@@ -43,6 +46,13 @@ pub(super) struct Site {
     pub(super) cluster: LocalCluster,
     pub(super) relay: Relay,
     pub(super) balancer: Arc<Balancer>,
+    /// The URL at which the balancer leads to the program's own servers, or else to the gateways.
+    pub(super) endpoint: String,
+    /// The one at which it always leads to the gateways.
+    gateway: String,
+    launch: Launch,
+    /// Where the program of each node may have a server of its own.
+    servers: BTreeMap<NodeId, (SocketAddr, Option<PortReservation>)>,
     /// What is started from now on.
     pub(super) code: RefCell<Code>,
     dir: PathBuf,
@@ -93,8 +103,27 @@ impl Site {
         if shifts_dates {
             std::fs::write(dir.join(CLOCK), include_str!("clock.cjs"))?;
         }
+        let mut servers = BTreeMap::new();
+        for node in NODES {
+            let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
+            servers.insert(node, (address, PortReservation::new(address.port())));
+        }
+        let balancer = Balancer::new();
+        let gateway = balancer
+            .listen(cluster.gateways().into_values().collect())
+            .await?;
+        let endpoint = if args.launch.has_server() {
+            let addresses = servers.values().map(|(address, _)| address.to_string());
+            balancer.listen(addresses.collect()).await?
+        } else {
+            gateway.clone()
+        };
         Ok(Self {
-            balancer: Balancer::start(cluster.gateways().into_values().collect()).await?,
+            balancer,
+            endpoint,
+            gateway,
+            launch: args.launch.clone(),
+            servers,
             cluster,
             relay,
             code: code.into(),
@@ -126,7 +155,11 @@ impl Site {
     }
 
     pub(super) fn start_node(&self, node: NodeId) -> anyhow::Result<()> {
+        let config = self.cluster.config(node).display().to_string();
+        let mut command = Command::new(&self.code.borrow().program);
+        command.args(self.launch.words(&config, self.servers[&node].0));
         let mut variables = vec![
+            (FAULTS_CONFIG, config),
             ("CLINCH_ADVERTISE", self.relayed[&node].clone()),
             ("FAULTY_NODE", self.folder(node).display().to_string()),
         ];
@@ -146,9 +179,9 @@ impl Site {
                 ("CLINCH_CLUSTER_JOIN", self.seeds(Some(node))),
             ]);
         }
-        self.cluster.restart_as(
+        self.cluster.restart_with(
             node,
-            &self.code.borrow().program,
+            command,
             variables
                 .into_iter()
                 .map(|(name, value)| (name.to_owned(), value))
@@ -178,7 +211,8 @@ impl Site {
             .append(true)
             .open(self.log(name))?;
         command
-            .envs(["CLINCH_ENDPOINT", "RIVET_ENDPOINT"].map(|name| (name, &self.balancer.url)))
+            .env("CLINCH_ENDPOINT", &self.endpoint)
+            .env("RIVET_ENDPOINT", &self.gateway)
             .env("CLINCH_FAULTS_DIR", &self.dir)
             .env("CLINCH_CLIENT_SEEDS", self.seeds(None))
             .env("CLINCH_CLIENT_CERT_DIR", self.cluster.cert_dir())
@@ -230,9 +264,30 @@ impl Site {
             .await?)
     }
 
-    /// Waits until all nodes are ready, and each has its runner.
+    /// Waits until the program of a node takes connections at its own server.
+    async fn wait_for_server(&self, node: NodeId) -> anyhow::Result<()> {
+        let (address, deadline) = (self.servers[&node].0, Instant::now() + RECOVER_MAX);
+        while TcpStream::connect(address).await.is_err() {
+            let log = self.cluster.log(node);
+            ensure!(
+                Instant::now() < deadline && self.cluster.pids().contains_key(&node),
+                "the program of node {node} does not listen at {address}, which it got through --args. The end of {}:\n{}",
+                log.display(),
+                tail(&log)
+            );
+            tokio::time::sleep(PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until all nodes are ready, and each has its server and its runner.
     pub(super) async fn recover(&self) -> anyhow::Result<()> {
         self.cluster.wait_ready(RECOVER_MAX).await?;
+        if self.launch.has_server() {
+            for node in NODES {
+                self.wait_for_server(node).await?;
+            }
+        }
         let (deadline, mut starts) = (Instant::now() + RECOVER_MAX, BTreeMap::<NodeId, u32>::new());
         let mut missing = Vec::from_iter(NODES.into_iter().filter(|_| self.has_runners()));
         while let Some(&first) = missing.first() {

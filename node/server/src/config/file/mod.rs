@@ -27,6 +27,9 @@ pub use paths::argument as path_argument;
 use variables::{Kind, OVERRIDES, variable};
 pub use variables::{variables_help, warn_of_unread};
 
+/// The variable with the file that `clinch faults` has written for a node. A program's own file would name its real data and cluster.
+pub const FAULTS_CONFIG: &str = "CLINCH_FAULTS_CONFIG";
+
 /// Parses `SECTION.SETTING=VALUE` of the command line to a table with one setting. A word needs no quotes.
 pub fn setting(text: &str) -> Result<Table, String> {
     let as_word = |error| {
@@ -78,12 +81,13 @@ pub struct Settings {
 
 impl Settings {
     /// Reads a configuration file and applies the `CLINCH_*` variables of this process. Relative paths in the file are relative to its
-    /// folder. The values are validated when the node starts.
+    /// folder. The values are validated when the node starts. Under `clinch faults`, it reads the file of that command instead.
     ///
     /// # Errors
     /// When the file cannot be read, is not valid TOML, has an unknown key or a value of the wrong type.
     pub fn load(path: impl AsRef<Path>) -> anyhow::Result<Self> {
-        let path = path.as_ref();
+        let of_faults = std::env::var_os(FAULTS_CONFIG).map(PathBuf::from);
+        let path = of_faults.as_deref().unwrap_or(path.as_ref());
         let settings = read(path).with_context(|| path.display().to_string())?;
         let origin = Some(Arc::new(Origin::new(
             std::path::absolute(path)?,

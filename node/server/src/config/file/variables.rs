@@ -106,11 +106,12 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
 ];
 
 /// Variables that other parts of the program read.
-const OTHERS: [&str; 15] = [
+const OTHERS: [&str; 16] = [
     "CLINCH_NPM_PACKAGE",
     "CLINCH_IS_LOCAL",
     "CLINCH_BLOCKED_SECONDS",
     "CLINCH_CLUSTER",
+    super::FAULTS_CONFIG,
     "CLINCH_FAULTS_DIR",
     "CLINCH_CA_CERT",
     "CLINCH_ENDPOINT",
