@@ -131,8 +131,6 @@ fn check_history(shell: &Shell<'_>, third: &str) {
     let since = history(&format!("counter acme a --fields count --since {third}"));
     assert_eq!(since[0], json!([3, "first", [{ "path": "count", "after": 7 }]]));
     assert_eq!(history("tenant acme")[2], json!([3, "written", []]));
-    let added = json!([2, "changed", [{ "path": "(row)", "after": { "city": "Rome" } }]]);
-    assert_eq!(history(&format!("tenant acme {CITIES}"))[1], added);
     assert!(
         shell
             .out("actors history counter acme a --from backup")
@@ -142,11 +140,6 @@ fn check_history(shell: &Shell<'_>, third: &str) {
         "actors history counter nobody --from backup",
         1,
         "default/counter/nobody",
-    );
-    shell.refuses(
-        "actors history tenant acme --from backup --sql SELECT~*~FROM~bills",
-        1,
-        "no such table",
     );
 }
 

@@ -288,16 +288,8 @@ impl<'a> Archive<'a> {
         self,
         cut: &'a Manifest,
     ) -> Vec<(clinch_types::ShardId, &'a [u8], impl Stream<Item = Writes> + 'a)> {
-        let mut shards = Vec::new();
-        for shard in &cut.shards {
-            let files = self.read(&cut.cluster, Vec::from_iter(shard.names()).into_iter(), AHEAD);
-            shards.push((
-                shard.shard,
-                &shard.last_record[..],
-                files.map(|(_, file)| file.map(|(writes, _)| writes)),
-            ));
-        }
-        shards
+        let of = |(shard, last_record)| (shard, last_record, self.writes_after(cut, shard, 0));
+        cut.last_records().into_iter().map(of).collect()
     }
 
     /// The [writes](crate::rows) of one shard, after so many of its files.

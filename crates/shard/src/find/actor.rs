@@ -13,19 +13,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_actor::database::{select, unpack};
 use clinch_actor::stored::{HostedReader, Selected, StoredKv, StoredPages, Surroundings, stored_runs};
-use clinch_actor::{Error, KvEntry, Registry};
-use clinch_types::find::{Run, RunFilter};
+use clinch_actor::{Error, KvEntry};
+use clinch_storage::GroupReader;
+use clinch_types::find::Run;
 use clinch_types::{ActorId, Version, hosted};
 use tokio::time::Instant;
 
-use super::filter::Filter;
 use super::item::{Item, Malformed};
-use super::past::AtCut;
+use super::matches::Matches;
+use crate::Provisional;
 use crate::durable::pages;
 use crate::store::keys::{self, KV_PREFIX};
 use crate::store::records::Prefix;
 use crate::store::states::{self, StateError};
-use crate::{Context, Provisional};
 
 /// The time for one actor, with all attempts.
 const TIME_MAX: Duration = Duration::from_secs(5);
@@ -38,7 +38,6 @@ const REASON_MAX: usize = 512;
 #[derive(Default)]
 pub(super) struct Contents {
     pub(super) state: Bytes,
-    /// `None` if the state was not read.
     pub(super) version: Option<Version>,
     pub(super) has_markers: bool,
     pub(super) runs: Vec<Run>,
@@ -77,71 +76,34 @@ impl From<Malformed> for Unread {
     }
 }
 
-/// Where an actor is read.
 pub(super) enum Source<'a> {
-    Shard(&'a Context),
-    /// Its records in a backup, which nothing changes.
-    Cut(&'a AtCut, Arc<Provisional>),
+    Shard(&'a GroupReader),
+    /// The records of the actor in a backup, which nothing changes.
+    Cut(Arc<Provisional>),
 }
 
-impl Source<'_> {
-    fn registry(&self) -> &Registry {
-        match self {
-            Self::Shard(context) => &context.registry,
-            Self::Cut(cut, _) => &cut.registry,
-        }
-    }
-
-    fn surroundings(&self, kv: Entries) -> Surroundings {
-        let (now, rng) = match self {
-            Self::Shard(context) => (context.clock.wall(), context.rng.clone()),
-            Self::Cut(cut, _) => (cut.time, cut.rng.clone()),
-        };
-        Surroundings {
-            now,
-            random: Box::new(move || rng.u128()),
-            goes_on: Box::new(move || kv.goes_on()),
-        }
-    }
-}
-
+/// Reads an actor of the type with this stored name.
 pub(super) struct Reader<'a> {
-    pub(super) source: Source<'a>,
-    pub(super) id: ActorId,
-    pub(super) stored_name: &'a str,
-    pub(super) filter: &'a Filter,
-    pub(super) wanted_runs: Option<&'a RunFilter>,
+    pub(super) search: &'a Matches,
+    pub(super) name: &'a str,
 }
 
 impl Reader<'_> {
-    fn of_any(&self, kv: &Entries) -> Result<Contents, Unread> {
-        match hosted::is_hosted(self.stored_name) {
-            true => self.of_hosted(kv),
-            false => self.of_rust(kv),
-        }
-    }
-
-    pub(super) fn read(&self) -> Result<Contents, Unread> {
-        let has_sql = self.filter.with_sql.is_some();
-        if !self.filter.needs_state() && self.wanted_runs.is_none() && !has_sql {
+    pub(super) fn read(&self, source: Source<'_>, id: ActorId) -> Result<Contents, Unread> {
+        let (filter, has_sql) = (&self.search.filter, self.search.filter.query.sql.is_some());
+        if !filter.needs_state() && filter.query.workflows.is_none() && !has_sql {
             return Ok(Contents::default());
         }
-        let (id, deadline) = (self.id, Instant::now() + TIME_MAX);
-        let store = match &self.source {
-            Source::Shard(context) => &context.reader,
-            Source::Cut(_, records) => {
-                let store = records.clone();
-                return self.of_any(&Entries { store, id, deadline });
-            }
-        };
-        let entries = |view: Provisional| Entries {
-            store: Arc::new(view),
-            id,
-            deadline,
+        let (is_hosted, deadline) = (hosted::is_hosted(self.name), Instant::now() + TIME_MAX);
+        let entries = |store: Arc<Provisional>| Entries { store, id, deadline };
+        let attempt = if is_hosted { Self::of_hosted } else { Self::of_rust };
+        let store = match source {
+            Source::Shard(store) => store,
+            Source::Cut(records) => return attempt(self, &entries(records)),
         };
         if !has_sql {
-            let kv = entries(Provisional::new(store.clone()));
-            if hosted::is_hosted(self.stored_name) {
+            let kv = entries(Arc::new(Provisional::new(store.clone())));
+            if is_hosted {
                 let before = store.get(&keys::state(id))?;
                 let contents = self.of_hosted(&kv);
                 if store.get(&keys::state(id))? == before {
@@ -152,9 +114,9 @@ impl Reader<'_> {
             }
         }
         let moment = Arc::new(store.moment(move |key| key.get(1..KV_PREFIX) == Some(&id.as_bytes()[..])));
-        let kv = entries(Provisional::apart(moment.clone()));
+        let kv = entries(Arc::new(Provisional::apart(moment.clone())));
         loop {
-            let contents = self.of_any(&kv);
+            let contents = attempt(self, &kv);
             if moment.is_exact()? {
                 return contents;
             }
@@ -163,48 +125,32 @@ impl Reader<'_> {
         }
     }
 
-    fn state(&self, store: &Provisional) -> Result<(Bytes, Option<Version>), Unread> {
-        match states::read(store, self.id) {
-            Ok(Some(stored)) => Ok((stored.state, Some(stored.version))),
-            Ok(None) if store.get(&keys::record(self.id))?.is_none() => Err(Unread::Gone),
-            Ok(None) | Err(StateError::Damaged(_)) => {
-                Err(Unread::Actor("its stored state is incomplete or damaged".into()))
-            }
-            Err(StateError::Store(error)) => Err(error.into()),
-        }
-    }
-
     fn of_rust(&self, kv: &Entries) -> Result<Contents, Unread> {
-        let mut contents = Contents::default();
+        let (filter, mut contents) = (&self.search.filter, Contents::default());
         // Only the state tells that the pages are being replaced or deleted.
-        if self.filter.needs_state() || self.filter.with_sql.is_some() {
-            (contents.state, contents.version) = self.state(&kv.store)?;
+        if filter.needs_state() || filter.query.sql.is_some() {
+            (contents.state, contents.version) = kv.state()?;
         }
-        if let Some(wanted) = self.wanted_runs {
-            let actor_type = self.source.registry().get(self.stored_name);
-            contents.runs = stored_runs(kv, actor_type.map(Arc::as_ref), wanted)?;
+        if let Some(wanted) = &filter.query.workflows {
+            contents.runs = stored_runs(kv, self.search.registry.get(self.name).map(Arc::as_ref), wanted)?;
         }
         self.with_rows(contents, kv, || kv.pages())
     }
 
     fn of_hosted(&self, kv: &Entries) -> Result<Contents, Unread> {
-        let reader = self.source.registry().data_of(TypeId::of::<HostedReader>());
+        let reader = self.search.registry.data_of(TypeId::of::<HostedReader>());
         let reader = reader
             .and_then(|reader| reader.downcast::<HostedReader>().ok())
             .ok_or_else(|| Unread::Actor("its node cannot read TypeScript actors".into()))?;
-        let (record, version) = self.state(&kv.store)?;
-        let mut contents = Contents {
-            version,
-            ..Contents::default()
-        };
-        if self.filter.needs_state() {
+        let (mut contents, (record, version)) = (Contents::default(), kv.state()?);
+        contents.version = version;
+        if self.search.filter.needs_state() {
             let (state, has_markers) = (reader.state)(&record, Arc::new(kv.clone()))?.unwrap_or_default();
             (contents.state, contents.has_markers) = (state.into(), has_markers);
         }
-        if let Some(wanted) = self.wanted_runs {
-            contents
-                .runs
-                .extend((reader.run)(&record, Arc::new(kv.clone()))?.filter(|run| wanted.has(run)));
+        if let Some(wanted) = &self.search.filter.query.workflows {
+            let run = (reader.run)(&record, Arc::new(kv.clone()))?;
+            contents.runs.extend(run.filter(|run| wanted.has(run)));
         }
         self.with_rows(contents, kv, || (reader.pages)(&record, Arc::new(kv.clone())))
     }
@@ -216,12 +162,17 @@ impl Reader<'_> {
         kv: &Entries,
         pages: impl FnOnce() -> Result<StoredPages, Error>,
     ) -> Result<Contents, Unread> {
-        let Some(query) = &self.filter.with_sql else {
-            return Ok(contents);
-        };
-        let state = Item::of_state(&contents.state, contents.has_markers)?;
-        if self.filter.matches(state)? && (self.wanted_runs.is_none() || !contents.runs.is_empty()) {
-            let around = self.source.surroundings(kv.clone());
+        let (filter, query) = (&self.search.filter, &self.search.filter.query);
+        if query.sql.is_some()
+            && filter.matches(Item::of_state(&contents.state, contents.has_markers)?)?
+            && (query.workflows.is_none() || !contents.runs.is_empty())
+        {
+            let ((now, rng), kv) = (self.search.around.clone(), kv.clone());
+            let around = Surroundings {
+                now,
+                random: Box::new(move || rng.u128()),
+                goes_on: Box::new(move || kv.goes_on()),
+            };
             contents.selected = Some(select(query, pages()?, around)?);
         }
         Ok(contents)
@@ -239,6 +190,17 @@ impl Entries {
     fn in_time(&self) -> Result<&Provisional, Error> {
         let late = || Error::internal(format!("reading it takes more than {TIME_MAX:?}"));
         self.goes_on().then_some(&*self.store).ok_or_else(late)
+    }
+
+    fn state(&self) -> Result<(Bytes, Option<Version>), Unread> {
+        match states::read(&self.store, self.id) {
+            Ok(Some(stored)) => Ok((stored.state, Some(stored.version))),
+            Ok(None) if self.store.get(&keys::record(self.id))?.is_none() => Err(Unread::Gone),
+            Ok(None) | Err(StateError::Damaged(_)) => {
+                Err(Unread::Actor("its stored state is incomplete or damaged".into()))
+            }
+            Err(StateError::Store(error)) => Err(error.into()),
+        }
     }
 
     /// The database of a Rust actor.

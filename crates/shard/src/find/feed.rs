@@ -4,7 +4,7 @@
 //! Not here: the step itself (`clinch_types::feed`).
 
 use std::io;
-use std::ops::{Bound, Range};
+use std::ops::Range;
 use std::time::Duration;
 
 use ciborium::Value;
@@ -13,22 +13,14 @@ use clinch_storage::{Mutation, Write};
 use clinch_types::feed::{
     self, Entry, Event, Look, Mark, Records, Reply, Request, Source, Span, Spot, Task, other_cluster,
 };
-use clinch_types::find::{self, Found, invalid};
-use clinch_types::{ActorId, CallError, RegionId, ShardId, Slot, codec};
-use tokio::time::Instant;
+use clinch_types::find::Found;
+use clinch_types::{CallError, ShardId, Slot, codec};
 
-use super::pace::Pace;
-use super::walk::{ROWS_AT_ONCE, Walk};
+use super::walk::Walk;
 use crate::split::slots::Given;
-use crate::store::keys;
 use crate::store::kinds::RecordKind;
-use crate::{Context, given_slots};
-
-pub(super) fn request_in(bytes: &[u8]) -> Result<Request, CallError> {
-    // The buffer must hold the longest text.
-    let request = ciborium::de::from_reader_with_buffer(bytes, &mut vec![0; bytes.len()]);
-    request.map_err(|error| invalid(format!("the step of a feed cannot be read: {error}")).into())
-}
+use crate::store::{keys, states};
+use crate::{Context, Provisional, given_slots};
 
 /// Whether a step is a search, with its threads and its pauses.
 pub(super) fn walks(request: &Request) -> bool {
@@ -36,42 +28,18 @@ pub(super) fn walks(request: &Request) -> bool {
 }
 
 /// The reply to a request, as CBOR.
-pub(super) fn reply(context: &Context, namespace: &str, request: &Request) -> Result<Vec<u8>, CallError> {
+pub(super) fn reply(context: &Context, namespace: &str, mut request: Request) -> Result<Vec<u8>, CallError> {
     if request.cluster != context.own_cluster {
         return Err(other_cluster().into());
     }
-    let search = find::Request {
-        query: find::Query {
-            is_repeatable: true,
-            ..request.query.clone()
-        },
-        from: ActorId::default(),
-        shard: context.id,
-        last: Slot(0),
-    };
-    let mut store = Store {
-        context,
-        search: Walk::new(context, namespace, &search)?,
-        origins: None,
-        pace: walks(request).then(|| Pace::new(&context.reader)),
-        began: Instant::now(),
-    };
-    let answer = feed::step(&mut store, request).map_err(|error| CallError::Unavailable {
+    request.query.is_repeatable = true;
+    let mut walk = Walk::new(context, namespace, &request.query, walks(&request))?;
+    let answer = feed::step(&mut walk, &request).map_err(|error| CallError::Unavailable {
         shard: context.id,
         reason: format!("its changes cannot be read: {error}"),
     })?;
     let regions = (context.regions)().regions_of(namespace);
     Ok(crate::stored::to_cbor(&Reply { answer, regions }))
-}
-
-struct Store<'a> {
-    context: &'a Context,
-    search: Walk<'a>,
-    /// The regions in which the actors here were created. An actor of a further one is in a later entry.
-    origins: Option<Vec<RegionId>>,
-    pace: Option<Pace<'a>>,
-    /// Moves on with each pause.
-    began: Instant,
 }
 
 /// `first` is the first slot of the shard, and `term` that of the entry.
@@ -98,10 +66,9 @@ fn event_of(mutation: &Mutation, first: u16, term: u64) -> io::Result<Option<Eve
     })
 }
 
-impl Source for Store<'_> {
+impl Source for Walk<'_> {
     type Record = bytes::Bytes;
     type Actor = Found<Value>;
-    type Error = io::Error;
 
     fn shard(&self) -> ShardId {
         self.context.id
@@ -143,48 +110,26 @@ impl Source for Store<'_> {
     }
 
     fn records(&mut self, span: Span) -> io::Result<Records<Self::Record>> {
-        let (store, mut found) = (&self.context.reader, Vec::new());
-        if span.first == span.last {
-            let record = store.get(&keys::record(span.first.id()))?;
-            found.extend(record.map(|record| (span.first, record)));
-            return Ok(Records {
-                found,
-                upto: span.last,
-            });
-        }
-        if self.origins.is_none() {
-            self.origins = Some(self.search.origins()?);
-        }
-        for slot in (span.first.id().slot().0..=span.last.id().slot().0).map(Slot) {
-            for &origin in self.origins.iter().flatten() {
-                let [first, last] = [0, u128::MAX].map(|unique| Spot::of(ActorId::new(origin, slot, unique)));
-                let Some(Span { first, last }) = span.common(Span { first, last }) else {
-                    continue;
-                };
-                let (start, end) = (keys::record(first.id()), keys::record(last.id()));
-                let (start, end) = (Bound::Included(&start[..]), Bound::Included(&end[..]));
-                for (key, record) in store.scan(start, end, ROWS_AT_ONCE, false)? {
-                    found.push((Spot::of(keys::parse_actor(&key)?), record));
-                }
-                if !found.is_empty() {
-                    let upto = found.get(ROWS_AT_ONCE - 1).map_or(last, |(spot, _)| *spot);
-                    return Ok(Records { found, upto });
-                }
-            }
-        }
-        Ok(Records {
-            found,
-            upto: span.last,
-        })
+        self.records_in(span)
     }
 
     fn look(&mut self, spot: Spot, record: Self::Record) -> io::Result<Look<Self::Actor>> {
-        let record = codec::decode(&record).map_err(io::Error::other)?;
-        self.search.look_at_one(spot.id(), record)
+        if !self.look_at(spot.id(), &record)? {
+            return Ok(Look::Foreign);
+        }
+        let (bytes, mut page) = (self.matches.bytes as u32, self.matches.take());
+        let Some(actor) = page.actors.pop().or_else(|| page.unreadable.pop()) else {
+            return Ok(Look::Unmatched);
+        };
+        let version = match self.matches.version {
+            Some(version) => version.0,
+            None => states::read_head(&Provisional::new(self.context.reader.clone()), spot.id())?
+                .map_or(0, |head| head.version.0),
+        };
+        Ok(Look::Shown(version, actor, bytes))
     }
 
     fn worked(&mut self) -> Duration {
-        self.began += self.pace.as_mut().map_or(Duration::ZERO, Pace::pause);
-        self.began.elapsed()
+        self.work_time()
     }
 }

@@ -5,11 +5,11 @@
 use std::cmp::Ordering;
 
 use ciborium::Value;
-use clinch_actor::stored::Selected;
-use clinch_types::ActorError;
 use clinch_types::find::{Condition, Fit, Found, Operator, Path, Query, SHOWN_MAX, Segment};
+use clinch_types::{ActorError, hosted};
 
 use super::item::{Item, Malformed, Shape};
+use crate::images::Name;
 
 /// Levels of a value that is shown. Readers of JSON refuse much deeper ones.
 pub(super) const LEVELS_MAX: usize = 64;
@@ -19,8 +19,7 @@ const EXACT_MAX: f64 = (1u64 << f64::MANTISSA_DIGITS) as f64;
 pub(super) struct Filter {
     conditions: Vec<Condition>,
     fields: Vec<(String, Path)>,
-    /// The query, if it has SQL.
-    pub(super) with_sql: Option<Query>,
+    pub(super) query: Query,
 }
 
 impl Filter {
@@ -33,13 +32,19 @@ impl Filter {
             .zip(paths)
             .filter(|_| !query.count)
             .collect();
-        let with_sql = query.sql.is_some().then(|| query.clone());
-        with_sql.iter().try_for_each(clinch_actor::database::check_sql)?;
+        if query.sql.is_some() {
+            clinch_actor::database::check_sql(query)?;
+        }
         Ok(Self {
             conditions,
             fields,
-            with_sql,
+            query: query.clone(),
         })
+    }
+
+    pub(super) fn has_type(&self, name: &Name) -> bool {
+        let is_named = |only: &str| only == name.actor_type || only == hosted::shown_name(&name.actor_type);
+        self.query.name.as_deref().is_none_or(is_named) && !hosted::is_built_in(&name.actor_type)
     }
 
     pub(super) fn needs_state(&self) -> bool {
@@ -57,26 +62,6 @@ impl Filter {
             }
         }
         Ok(true)
-    }
-
-    /// Whether an actor matches. If so, adds its rows and fields.
-    pub(super) fn fill(
-        &self,
-        state: Item<'_>,
-        selected: Option<Selected>,
-        found: &mut Found<Value>,
-        fits: &mut Vec<Fit>,
-    ) -> Result<bool, Malformed> {
-        self.note_fits(state, fits)?;
-        if !self.matches(state)? {
-            return Ok(false);
-        }
-        match selected {
-            Some(selected) if selected.rows.is_empty() => return Ok(false),
-            Some(selected) => super::rows::show(selected, found),
-            None => {}
-        }
-        self.show(state, found).map(|()| true)
     }
 
     /// Raises the fit of each term that no earlier state could be compared with.

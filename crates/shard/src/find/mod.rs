@@ -5,6 +5,7 @@
 //!
 //! - `feed`: the log and the actors, for a step of a feed;
 //! - `walk`, `pace`: the actors of a page, in the order of the search, and its pauses;
+//! - `matches`: what a page has of them;
 //! - `actor`: the state, the runs and the rows of one actor, at one moment;
 //! - `item`, `filter`: values in CBOR, and the conditions on them;
 //! - `rows`: the values of SQL;
@@ -16,6 +17,7 @@ mod actor;
 mod feed;
 mod filter;
 mod item;
+mod matches;
 mod pace;
 pub(crate) mod past;
 pub(crate) mod rows;
@@ -78,12 +80,14 @@ impl Search {
         if !self.is_feed {
             return store.search(move || self.page()).await;
         }
-        let request = match feed::request_in(&self.request) {
+        // The buffer must hold the longest text.
+        let read = ciborium::de::from_reader_with_buffer(&self.request[..], &mut vec![0; self.request.len()]);
+        let request: clinch_types::feed::Request = match read {
             Ok(request) => request,
-            Err(error) => return Some(Err(error)),
+            Err(error) => return Some(Err(invalid(format!("the step cannot be read: {error}")).into())),
         };
         let walks = feed::walks(&request);
-        let step = move || feed::reply(&self.context, &self.namespace, &request);
+        let step = move || feed::reply(&self.context, &self.namespace, request);
         if walks {
             store.search(step).await
         } else {
@@ -94,7 +98,7 @@ impl Search {
     fn page(&self) -> Result<Vec<u8>, CallError> {
         let request: Request = ciborium::from_reader(&self.request[..])
             .map_err(|error| invalid(format!("the search cannot be read: {error}")))?;
-        let page = Walk::new(&self.context, &self.namespace, &request)?.page();
+        let page = Walk::new(&self.context, &self.namespace, &request.query, true)?.page(&request);
         page.map(|page| crate::stored::to_cbor(&page))
             .map_err(|error| CallError::Unavailable {
                 shard: self.context.id,

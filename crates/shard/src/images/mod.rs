@@ -39,7 +39,7 @@ mod work;
 
 pub use self::copy::ActorCopy;
 pub use self::database::{DatabaseRow, DatabaseRows};
-pub use self::fold::{Fold, Folded, Rows, ShardMark};
+pub use self::fold::{Fold, Folded, OpenSend, Rows, ShardMark};
 pub use self::protocol::{Code, Fill, Identity, Name, Part, Plan, Present, Reply, Row, Step};
 pub use self::rows::is_state;
 pub use self::stop::HOLD_MAX;

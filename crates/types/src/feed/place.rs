@@ -24,6 +24,12 @@ impl Spot {
         Self((u128::from(id.slot().0) << 112) | (u128::from(id.region().0) << 96) | random)
     }
 
+    /// The one after it.
+    #[must_use]
+    pub fn next(self) -> Self {
+        Self(self.0 + 1)
+    }
+
     /// The id of its actor.
     pub fn id(self) -> ActorId {
         ActorId::new(
@@ -56,7 +62,7 @@ impl Span {
     }
 
     /// The spots of at least one slot.
-    pub(super) fn of_slots(slots: &Range<u16>) -> Self {
+    pub fn of_slots(slots: &Range<u16>) -> Self {
         let start = |slot: u16| u128::from(slot) << 112;
         let (first, last) = (Spot(start(slots.start)), Spot(start(slots.end).saturating_sub(1)));
         Self { first, last }

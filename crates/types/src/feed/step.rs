@@ -4,6 +4,7 @@
 //! Each step advances. No answer has the id of an actor in another namespace, not even as the end of a range.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -42,25 +43,12 @@ pub enum Look<A> {
     Foreign,
     /// It does not match, or is gone.
     Unmatched,
-    /// It matches, or is unreadable.
-    Shown {
-        /// The version of its state.
-        version: u64,
-        /// What the consumer gets.
-        actor: A,
-        /// The size of that.
-        bytes: u32,
-    },
+    /// It matches, or is unreadable: its version, what the consumer gets, and the bytes of that.
+    Shown(u64, A, u32),
 }
 
-/// The first actors of a span.
-#[derive(Debug)]
-pub struct Records<R> {
-    /// In their order.
-    pub found: Vec<(Spot, R)>,
-    /// There are no others up to here.
-    pub upto: Spot,
-}
+/// The first actors of a span in their order, and the spot up to which there are no others.
+pub type Records<R> = (Vec<(Spot, R)>, Spot);
 
 /// A shard, at an owner that was confirmed after the request arrived. Entries are applied between the calls.
 pub trait Source {
@@ -68,25 +56,23 @@ pub trait Source {
     type Record;
     /// An actor as the consumer gets it.
     type Actor;
-    /// A failure of the store.
-    type Error;
 
     /// The shard.
     fn shard(&self) -> ShardId;
     /// The index of the last applied entry.
     fn applied(&self) -> u64;
     /// Whether one of these slots has left.
-    fn has_given(&self, slots: &Range<u16>) -> Result<bool, Self::Error>;
+    fn has_given(&self, slots: &Range<u16>) -> io::Result<bool>;
     /// An applied entry, if the log has it or ends its purged part with it.
-    fn mark(&self, index: u64) -> Result<Option<Mark>, Self::Error>;
+    fn mark(&self, index: u64) -> io::Result<Option<Mark>>;
     /// The first entries after `after` that the log still has, up to `upto`. `first` is the first slot of the shard.
-    fn entries(&self, first: u16, after: u64, upto: u64) -> Result<Vec<Entry>, Self::Error>;
+    fn entries(&self, first: u16, after: u64, upto: u64) -> io::Result<Vec<Entry>>;
     /// Keeps the entries after this one for some seconds, if there is room.
     fn keep(&self, after: u64);
     /// The first actors of a span, of all namespaces.
-    fn records(&mut self, span: Span) -> Result<Records<Self::Record>, Self::Error>;
+    fn records(&mut self, span: Span) -> io::Result<Records<Self::Record>>;
     /// Reads an actor.
-    fn look(&mut self, spot: Spot, record: Self::Record) -> Result<Look<Self::Actor>, Self::Error>;
+    fn look(&mut self, spot: Spot, record: Self::Record) -> io::Result<Look<Self::Actor>>;
     /// For how long this step has worked.
     fn worked(&mut self) -> Duration;
 }
@@ -95,9 +81,9 @@ pub trait Source {
 ///
 /// # Errors
 /// Those of the source.
-pub fn step<S: Source>(source: &mut S, request: &Request) -> Result<Option<Answer<S::Actor>>, S::Error> {
+pub fn step<S: Source>(source: &mut S, request: &Request) -> io::Result<Option<Answer<S::Actor>>> {
     let needs_slots = matches!(request.task, Task::Step | Task::Read(_));
-    let lacks_slots = |source: &S| -> Result<bool, S::Error> {
+    let lacks_slots = |source: &S| -> io::Result<bool> {
         let is_split = || source.has_given(&request.part.slots);
         Ok(needs_slots
             && !planted!("split-deletes-clear")
@@ -150,7 +136,7 @@ struct Step<'a, S: Source> {
 }
 
 impl<S: Source> Step<'_, S> {
-    fn log_and_walk(&mut self) -> Result<(), S::Error> {
+    fn log_and_walk(&mut self) -> io::Result<()> {
         let (shard, share, is_walking) = (self.source.shard(), self.share, self.answer.part.is_walking());
         if is_walking {
             self.share.changes /= 2;
@@ -183,7 +169,7 @@ impl<S: Source> Step<'_, S> {
         Ok(())
     }
 
-    fn list(&mut self) -> Result<(), S::Error> {
+    fn list(&mut self) -> io::Result<()> {
         let end = match self.position()? {
             Some(position) => self.read_log(position, true)?,
             None => End::Gap,
@@ -212,7 +198,7 @@ impl<S: Source> Step<'_, S> {
         }
     }
 
-    fn read(&mut self, listed: &[(Span, Position)]) -> Result<(), S::Error> {
+    fn read(&mut self, listed: &[(Span, Position)]) -> io::Result<()> {
         if self.has_seen()? == Some(false) {
             self.lose_position();
             return Ok(());
@@ -228,7 +214,7 @@ impl<S: Source> Step<'_, S> {
     }
 
     /// Whether this shard still has the last entry that it may have shown. `None` if it has shown nothing.
-    fn has_seen(&self) -> Result<Option<bool>, S::Error> {
+    fn has_seen(&self) -> io::Result<Option<bool>> {
         let shard = self.source.shard();
         let Some(seen) = self.answer.part.seen.iter().find(|mark| mark.shard == shard) else {
             return Ok(None);
@@ -241,12 +227,12 @@ impl<S: Source> Step<'_, S> {
     }
 
     /// The position, if it is one in this log.
-    fn position(&self) -> Result<Option<Position>, S::Error> {
+    fn position(&self) -> io::Result<Option<Position>> {
         let (has_seen, position) = (self.has_seen()?, self.answer.part.position);
         Ok(position.filter(|at| at.after <= self.upto && has_seen.unwrap_or(at.awaits.is_some())))
     }
 
-    fn note_seen(&mut self) -> Result<(), S::Error> {
+    fn note_seen(&mut self) -> io::Result<()> {
         let index = match self.answer.part.position {
             Some(position) if planted!("seen-is-after") => position.after,
             _ => self.source.applied(),
@@ -281,7 +267,7 @@ impl<S: Source> Step<'_, S> {
     }
 
     /// Reads or only lists the actors that the log names, each once.
-    fn read_log(&mut self, mut at: Position, only_lists: bool) -> Result<End, S::Error> {
+    fn read_log(&mut self, mut at: Position, only_lists: bool) -> io::Result<End> {
         let (slots, mut taken) = (self.answer.part.slots.clone(), BTreeSet::new());
         while at.after < self.upto {
             let entries = self.source.entries(at.log, at.after, self.upto)?;
@@ -335,9 +321,9 @@ impl<S: Source> Step<'_, S> {
     }
 
     /// Tells the consumer what is in the span of an event.
-    fn refresh(&mut self, span: Span) -> Result<(), S::Error> {
+    fn refresh(&mut self, span: Span) -> io::Result<()> {
         if span.first == span.last
-            && let Some((spot, record)) = self.source.records(span)?.found.pop()
+            && let Some((spot, record)) = self.source.records(span)?.0.pop()
         {
             match self.source.look(spot, record)? {
                 Look::Unmatched => self.answer.edits.push(Edit::Clear(span)),
@@ -351,19 +337,14 @@ impl<S: Source> Step<'_, S> {
     }
 
     fn put(&mut self, spot: Spot, look: Look<S::Actor>) {
-        if let Look::Shown {
-            version,
-            actor,
-            bytes,
-        } = look
-        {
+        if let Look::Shown(version, actor, bytes) = look {
             self.answer.edits.push(Edit::Put(spot, version, actor));
             self.answer.bytes += bytes;
         }
     }
 
     /// Clears and fills the next range of the walk.
-    fn walk(&mut self) -> Result<(), S::Error> {
+    fn walk(&mut self) -> io::Result<()> {
         let (span, at) = (self.answer.part.walk[0], self.answer.edits.len());
         self.answer.edits.push(Edit::Clear(span));
         if let Some(rest) = self.fill(span, true)? {
@@ -380,10 +361,10 @@ impl<S: Source> Step<'_, S> {
     }
 
     /// Puts the matches of a span. If it `may_stop`, it returns where the rest begins when the answer is full.
-    fn fill(&mut self, span: Span, may_stop: bool) -> Result<Option<Spot>, S::Error> {
+    fn fill(&mut self, span: Span, may_stop: bool) -> io::Result<Option<Spot>> {
         let (mut first, mut rest, edits) = (span.first, span.first, self.answer.edits.len());
         loop {
-            let Records { found, upto } = self.source.records(Span { first, ..span })?;
+            let (found, upto) = self.source.records(Span { first, ..span })?;
             for (spot, record) in found {
                 rest = rest.max(Span::around(spot).first);
                 // However small its share is, a walk does not stop at each actor that it leaves out.
@@ -393,14 +374,14 @@ impl<S: Source> Step<'_, S> {
                 }
                 let look = self.source.look(spot, record)?;
                 if !matches!(look, Look::Foreign) {
-                    rest = Spot(spot.0 + 1);
+                    rest = spot.next();
                 }
                 self.put(spot, look);
             }
             if upto >= span.last {
                 return Ok(None);
             }
-            first = Spot(upto.0 + 1);
+            first = upto.next();
         }
     }
 }

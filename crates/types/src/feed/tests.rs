@@ -1,7 +1,7 @@
 //! A consumer follows a model of a cluster through generated histories.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
+use std::io;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -49,7 +49,6 @@ impl Shard {
 impl Source for Shard {
     type Record = u64;
     type Actor = ();
-    type Error = Infallible;
 
     fn shard(&self) -> ShardId {
         self.id
@@ -59,11 +58,11 @@ impl Source for Shard {
         self.log.len() as u64 - 1
     }
 
-    fn has_given(&self, slots: &Range<u16>) -> Result<bool, Infallible> {
+    fn has_given(&self, slots: &Range<u16>) -> io::Result<bool> {
         Ok(slots.end > self.slots.end)
     }
 
-    fn mark(&self, index: u64) -> Result<Option<Mark>, Infallible> {
+    fn mark(&self, index: u64) -> io::Result<Option<Mark>> {
         let entry = self.log.get(index as usize).filter(|_| index >= self.purged);
         Ok(entry.map(|(number, ..)| Mark {
             shard: self.id,
@@ -73,7 +72,7 @@ impl Source for Shard {
         }))
     }
 
-    fn entries(&self, _: u16, after: u64, upto: u64) -> Result<Vec<Entry>, Infallible> {
+    fn entries(&self, _: u16, after: u64, upto: u64) -> io::Result<Vec<Entry>> {
         let indexes = (after.max(self.purged) + 1..=upto).take(2);
         Ok(indexes
             .map(|index| (index, self.log[index as usize].1.clone()))
@@ -82,7 +81,7 @@ impl Source for Shard {
 
     fn keep(&self, _: u64) {}
 
-    fn records(&mut self, span: Span) -> Result<Records<u64>, Infallible> {
+    fn records(&mut self, span: Span) -> io::Result<Records<u64>> {
         let actors = self.actors();
         let found = Vec::from_iter(
             actors
@@ -91,18 +90,14 @@ impl Source for Shard {
                 .map(|(a, b)| (*a, *b)),
         );
         let upto = found.get(1).map_or(span.last, |(spot, _)| *spot);
-        Ok(Records { found, upto })
+        Ok((found, upto))
     }
 
-    fn look(&mut self, spot: Spot, version: u64) -> Result<Look<()>, Infallible> {
+    fn look(&mut self, spot: Spot, version: u64) -> io::Result<Look<()>> {
         Ok(match version {
             _ if is_foreign(spot) => Look::Foreign,
             _ if version.is_multiple_of(5) => Look::Unmatched,
-            _ => Look::Shown {
-                version,
-                actor: (),
-                bytes: 1,
-            },
+            _ => Look::Shown(version, (), 1),
         })
     }
 

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use crate::duration;
 use crate::exit::{Failure, Outcome};
-use crate::find::FoundPages;
 use crate::find::actors::arguments;
+use crate::find::{FoundPages, text_of, warn};
 use crate::remote::Common;
 use crate::terminal::{grouped, print, say, table};
 use crate::typed::Ask as _;
@@ -173,11 +173,11 @@ async fn warn_of_mistakes(client: &HttpClient, of: &Of, plan: Plan) -> Outcome {
         clinch_types::find::merge_fits(&mut fits, &page.fits);
         searched += page.searched;
     }
-    let name = query.name.as_deref().unwrap_or_default();
-    let none = (searched == 0)
-        .then(|| format!("the namespace has no actor of the type {name:?} yet: check its spelling"));
-    for warning in query.warnings(&fits).chain(none) {
-        say(&visible(&format!("warning: {warning}")));
+    warn(&query, &fits);
+    if let Some(name) = query.name.filter(|_| searched == 0) {
+        say(&format!(
+            "warning: the namespace has no actor of the type {name:?} yet: check its spelling"
+        ));
     }
     Ok(())
 }
@@ -227,8 +227,7 @@ async fn sql(args: &Sql) -> Outcome {
     let answer = client.ask::<ViewRows>(Method::POST, &path, Some(&body)).await?;
     let cell = |value: &Value| match value {
         Value::Null => "NULL".to_owned(),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
+        other => text_of(other),
     };
     let cells = |row: &Value| Vec::from_iter(answer.columns.iter().map(|name| cell(&row[name.as_str()])));
     let names = Vec::from_iter(answer.columns.iter().map(|name| visible(name)));

@@ -5,7 +5,7 @@ use clinch_types::find::{Argument, Found, Query};
 use serde_json::{Value, json};
 
 use super::follow::Follow;
-use super::{Row, Search, Selected, cell};
+use super::{Row, Search, value_cell};
 use crate::exit::{Failure, Outcome};
 
 /// Find actors by their stored state, without waking them
@@ -15,7 +15,6 @@ use crate::exit::{Failure, Outcome};
     A path is like customer.city, items.0 or items.*.price; a single dot is the whole state.\n\n\
     Examples:\n  clinch actors find order --where status=open --where 'total>100' --fields total\n  \
     clinch actors find order --key-prefix acme/ --count\n  \
-    clinch actors find order --fields . --follow --cursor-file orders.cursor\n  \
     clinch actors find order --fields . --follow --into orders\n  \
     clinch actors find tenant --sql 'SELECT balance FROM credits WHERE balance < ?' --args '[10]'"
 )]
@@ -59,44 +58,36 @@ pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
     if args.feed.follow {
         return args.feed.run(&args.search, query).await;
     }
-    let head = Vec::from_iter(
-        ["KEY", "ID"]
-            .into_iter()
-            .chain(args.fields.iter().map(String::as_str)),
-    );
-    let rows_of = |actor: Found<Value>| vec![row(&actor, &args.fields)];
-    let Some(mut cut) = Box::pin(args.backup.read(&args.search, &query, registry)).await? else {
-        return args.search.run(query, &head, rows_of).await;
-    };
-    let source = super::Searched::Cut(&mut cut);
-    args.search.show(source, query, &head, rows_of).await?;
-    args.backup.end(&cut, args.search.json)
-}
-
-pub(super) fn value_cell(value: &Value) -> String {
-    match value {
-        Value::String(text) => cell(text),
-        other => cell(&other.to_string()),
+    match &args.backup.from {
+        Some(backup) => Box::pin(args.backup.run(backup, &args.search, &query, registry)).await,
+        None => args.search.run(&query, rows).await,
     }
 }
 
-fn row(actor: &Found<Value>, fields: &[String]) -> Row {
-    let values = fields.iter().map(|path| match actor.fields.get(path) {
+pub(super) fn rows(actor: Found<Value>, query: &Query) -> Vec<Row> {
+    let mut cells = vec![actor.key.clone(), actor.actor_id.to_string()];
+    cells.extend(query.fields.iter().map(|path| match actor.fields.get(path) {
         Some(value) => value_cell(value),
         None if actor.too_large.contains(path) => "(too large)".to_owned(),
         None => "-".to_owned(),
-    });
-    let cells_of =
-        |row: &Value| Vec::from_iter(actor.columns.iter().map(|name| value_cell(&row[name.as_str()])));
-    Row {
+    }));
+    let line = |row: &Value| {
+        let selected = actor.columns.iter().map(|name| value_cell(&row[name.as_str()]));
+        Vec::from_iter(cells.iter().cloned().chain(selected))
+    };
+    let lines = actor
+        .rows
+        .iter()
+        .map(line)
+        .chain(actor.rows.is_empty().then(|| cells.clone()));
+    vec![Row {
         json: json!(actor),
-        selected: Selected {
-            columns: actor.columns.clone(),
-            rows: actor.rows.iter().map(cells_of).collect(),
-        },
-        cells: [actor.key.clone(), actor.actor_id.to_string()]
-            .into_iter()
-            .chain(values)
-            .collect(),
-    }
+        head: [
+            &["KEY", "ID"].map(str::to_owned)[..],
+            &query.fields,
+            &actor.columns,
+        ]
+        .concat(),
+        lines: lines.collect(),
+    }]
 }

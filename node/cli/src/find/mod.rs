@@ -15,14 +15,14 @@ pub(crate) mod workflows;
 use std::collections::BTreeMap;
 
 use clinch_client::{HttpClient, percent_encode};
-use clinch_types::find::{Found, Page, Query};
+use clinch_shard::Past;
+use clinch_types::find::{Fit, Found, Page, Query};
 use clinch_types::limits;
 use clinch_types::text::visible;
 use http::Method;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use self::past::SearchedCut;
 use super::exit::{Failure, Outcome};
 use super::remote::Remote;
 use super::terminal::{grouped, print, say, table};
@@ -95,30 +95,15 @@ impl<'a> FoundPages<'a> {
 /// What has the actors.
 enum Searched<'a> {
     Cluster(FoundPages<'a>),
-    Cut(&'a mut SearchedCut),
-}
-
-impl Searched<'_> {
-    async fn page(&mut self) -> Outcome<Option<Page<Value>>> {
-        match self {
-            Self::Cluster(pages) => pages.page().await,
-            Self::Cut(cut) => Ok(cut.past.page()?),
-        }
-    }
+    Cut(&'a mut Past),
 }
 
 /// A match, in both forms of output.
 struct Row {
     json: Value,
-    cells: Vec<String>,
-    selected: Selected,
-}
-
-/// The result of SQL in one actor. In a table, each row follows the cells of its actor.
-#[derive(Default)]
-struct Selected {
-    columns: Vec<String>,
-    rows: Vec<Vec<String>>,
+    head: Vec<String>,
+    /// One for each row of its SQL.
+    lines: Vec<Vec<String>>,
 }
 
 /// The beginning of a long text.
@@ -128,31 +113,51 @@ fn cell(text: &str) -> String {
         .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }
 
-fn lines_of(matches: &[(Vec<String>, Selected)]) -> usize {
-    matches
-        .iter()
-        .map(|(_, selected)| selected.rows.len().max(1))
-        .sum()
+pub(crate) fn text_of(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// Prints the matches in the order of their cells, and forgets them. Actors whose SQL has other columns get a table of their own.
-fn print_table(head: &[&str], matches: &mut Vec<(Vec<String>, Selected)>) -> Outcome {
-    let mut tables = BTreeMap::<Vec<String>, Vec<Vec<String>>>::new();
-    matches.sort_by(|one, other| one.0.cmp(&other.0));
-    for (cells, Selected { columns, rows }) in matches.drain(..) {
-        let lines = tables.entry(columns).or_default();
-        if rows.is_empty() {
-            lines.push(cells);
+fn value_cell(value: &Value) -> String {
+    cell(&text_of(value))
+}
+
+/// Names the paths and the values that may be mistyped.
+pub(crate) fn warn(query: &Query, fits: &[Fit]) {
+    for warning in query.warnings(fits) {
+        say(&visible(&format!("warning: {warning}")));
+    }
+}
+
+/// Lines that wait to be printed, in a table for each head.
+#[derive(Default)]
+struct Tables {
+    lines: BTreeMap<Vec<String>, Vec<Vec<String>>>,
+    /// The number of first cells by which they are sorted.
+    sorted_by: usize,
+}
+
+impl Tables {
+    fn add(&mut self, head: &[impl AsRef<str>], lines: Vec<Vec<String>>) -> Outcome {
+        let head = head.iter().map(|name| visible(name.as_ref()).into_owned());
+        let all = self.lines.entry(head.collect()).or_default();
+        all.extend(lines);
+        if all.len() < TABLE_ROWS {
+            Ok(())
         } else {
-            lines.extend(rows.into_iter().map(|row| [cells.clone(), row].concat()));
+            self.flush()
         }
     }
-    tables.iter().try_for_each(|(columns, lines)| {
-        let columns = Vec::from_iter(columns.iter().map(|name| visible(name)));
-        let head = Vec::from_iter(head.iter().copied().chain(columns.iter().map(|name| &**name)));
-        print(&table(&head, lines))
-    })
+
+    fn flush(&mut self) -> Outcome {
+        for (head, mut lines) in std::mem::take(&mut self.lines) {
+            lines.sort_by(|one, other| one[..self.sorted_by].cmp(&other[..self.sorted_by]));
+            print(&table(&Vec::from_iter(head.iter().map(String::as_str)), &lines))?;
+        }
+        Ok(())
+    }
 }
+
+type RowsOf = fn(Found<Value>, &Query) -> Vec<Row>;
 
 impl Search {
     fn query(&self) -> Query {
@@ -171,35 +176,32 @@ impl Search {
         }
     }
 
-    async fn run(&self, query: Query, head: &[&str], rows_of: impl Fn(Found<Value>) -> Vec<Row>) -> Outcome {
+    async fn run(&self, query: &Query, rows_of: RowsOf) -> Outcome {
         query.parse().map_err(|error| Failure::usage(error.message))?;
         let client = self.remote.client()?;
         let cluster = Searched::Cluster(FoundPages::new(&client, &self.namespace, json!(query)));
-        self.show(cluster, query, head, rows_of).await
+        self.show(cluster, query, rows_of).await
     }
 
-    async fn show(
-        &self,
-        mut source: Searched<'_>,
-        query: Query,
-        head: &[&str],
-        rows_of: impl Fn(Found<Value>) -> Vec<Row>,
-    ) -> Outcome {
-        let (limit, mut rows, mut fits) = (self.limit.unwrap_or(u64::MAX), Vec::new(), Vec::new());
+    async fn show(&self, mut source: Searched<'_>, query: &Query, rows_of: RowsOf) -> Outcome {
+        let (limit, mut tables, mut fits) = (self.limit.unwrap_or(u64::MAX), Tables::default(), Vec::new());
         let (mut count, mut searched, mut unreadable) = (0, 0, 0);
+        // The rows of an actor's SQL keep their order.
+        tables.sorted_by = if query.workflows.is_some() { 3 } else { 2 };
         while count <= limit
-            && let Some(page) = source.page().await?
+            && let Some(page) = match &mut source {
+                Searched::Cluster(pages) => pages.page().await?,
+                Searched::Cut(past) => past.page::<Value>()?,
+            }
         {
             clinch_types::find::merge_fits(&mut fits, &page.fits);
-            for (row, _) in page.actors.into_iter().flat_map(&rows_of).zip(count..limit) {
+            let rows = page.actors.into_iter().flat_map(|actor| rows_of(actor, query));
+            for (row, _) in rows.zip(count..limit) {
                 if self.json {
                     print(&row.json.to_string())?;
                 } else {
-                    rows.push((row.cells, row.selected));
+                    tables.add(&row.head, row.lines)?;
                 }
-            }
-            if lines_of(&rows) >= TABLE_ROWS {
-                print_table(head, &mut rows)?;
             }
             for Found {
                 actor_id,
@@ -217,20 +219,15 @@ impl Search {
             }
             (count, searched) = (count + page.count, searched + page.searched);
         }
-        query
-            .warnings(&fits)
-            .for_each(|warning| say(&visible(&format!("warning: {warning}"))));
+        warn(query, &fits);
         if searched == 0 && !query.key_prefix.is_empty() {
             say(&format!("warning: no key begins with {:?}", query.key_prefix));
         }
         if count == 0 {
-            self.check_workflow(&query).await?;
+            self.check_workflow(query).await?;
         }
-        if let Some(name) = query.name.filter(|_| searched == 0) {
-            match &source {
-                Searched::Cluster(_) => self.check_type(&name).await?,
-                Searched::Cut(cut) => cut.check_type(&self.namespace, &name)?,
-            }
+        if let (Searched::Cluster(_), Some(name), 0) = (&source, &query.name, searched) {
+            self.check_type(name).await?;
         }
         if self.count {
             print(&if self.json {
@@ -238,14 +235,13 @@ impl Search {
             } else {
                 count.to_string()
             })?;
-        } else if !rows.is_empty() {
-            print_table(head, &mut rows)?;
         } else if count == 0 {
             say(&format!(
                 "nothing matches (actors searched: {})",
                 grouped(searched)
             ));
         }
+        tables.flush()?;
         if count > limit {
             say(&format!(
                 "there are more matches than {limit}: raise --limit to see them"

@@ -4,17 +4,17 @@ use clinch_actor::Registry;
 use clinch_backup::{Archive, Manifest, time};
 use clinch_seams::NodeRng;
 use clinch_server::internal::images::past;
+use clinch_shard::Past;
 use clinch_shard::images::Fold;
-use clinch_shard::{Past, ShownSend};
 use clinch_types::find::Query;
 use clinch_types::text::visible;
 use clinch_types::{WallMs, hosted};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{Search, TABLE_ROWS, cell};
+use super::{Search, Searched, Tables, actors, value_cell};
 use crate::backup::restore::Source;
 use crate::exit::{Failure, Outcome};
-use crate::terminal::{print, say, table};
+use crate::terminal::{print, say};
 
 const SENDS_HEAD: [&str; 6] = ["SEND", "STATUS", "FROM", "TO", "ACTION", "ARGUMENTS"];
 
@@ -22,7 +22,7 @@ const SENDS_HEAD: [&str; 6] = ["SEND", "STATUS", "FROM", "TO", "ACTION", "ARGUME
 pub(super) struct InBackup {
     /// Backup to read instead of the cluster: a folder, or s3://bucket/prefix
     #[arg(long, value_name = "BACKUP")]
-    from: Option<String>,
+    pub(super) from: Option<String>,
     /// Read the last cut at or before this time; default: the newest cut
     #[arg(long, value_name = "TIME", value_parser = time::parse, requires = "from")]
     at: Option<WallMs>,
@@ -31,101 +31,63 @@ pub(super) struct InBackup {
     sends: bool,
 }
 
-/// A cut that was read.
-pub(super) struct SearchedCut {
-    pub(super) past: Past,
-    /// Whether this program has the type of the query.
-    is_own_type: bool,
-    /// Why the cut may lack actors.
-    gap: Option<String>,
-}
-
 /// Checks a query, and prepares its search.
-pub(super) fn search_of(query: Query, cut: &Manifest) -> Outcome<Past> {
+pub(super) fn search_of(query: &Query, cut: &Manifest) -> Outcome<Past> {
     let registry = Registry::new().data(clinch_runner::READER);
     Past::new(query, registry, cut.at, NodeRng::new(None)).map_err(|error| Failure::usage(error.message))
 }
 
 impl InBackup {
-    /// `None` for a live search.
-    pub(super) async fn read(
-        &self,
-        search: &Search,
-        query: &Query,
-        registry: &Registry,
-    ) -> Outcome<Option<SearchedCut>> {
-        let Some(backup) = &self.from else {
-            return Ok(None);
-        };
+    pub(super) async fn run(&self, backup: &str, search: &Search, query: &Query, own: &Registry) -> Outcome {
         let Source { target, cut } = Source::find(backup, self.at).await?;
-        let past = search_of(query.clone(), &cut)?;
-        let name = query.name.clone().unwrap_or_default();
-        let (is_own_type, at) = (registry.get(&name).is_some(), time::show(cut.at));
+        let (mut past, namespace) = (search_of(query, &cut)?, &search.namespace);
+        let (name, at) = (query.name.clone().unwrap_or_default(), time::show(cut.at));
         say(&format!(
             "reading cut {} of {at}, of cluster {:?}",
             cut.number, cut.name
         ));
-        let mut fold = Fold::of_namespace(&search.namespace);
+        let (mut fold, only) = (Fold::of_namespace(namespace), name.clone());
         // Actors of any type may have sent, or received.
         if !self.sends {
-            fold = fold
-                .only(move |actor| actor.actor_type == name || hosted::shown_name(&actor.actor_type) == name);
+            fold = fold.only(move |actor| hosted::shown_name(&actor.actor_type) == hosted::shown_name(&only));
         }
-        let fold = past::read(Archive::new(&*target), &cut, &search.namespace, fold).await?;
-        past.with_fold(|empty| *empty = fold);
-        Ok(Some(SearchedCut {
-            past,
-            is_own_type,
-            gap: past::gap(&cut, &search.namespace)?,
-        }))
-    }
-
-    /// Prints the sends after the matches. Fails if the cut may lack actors.
-    pub(super) fn end(&self, cut: &SearchedCut, is_json: bool) -> Outcome {
+        past.fold = past::read(Archive::new(&*target), &cut, namespace, fold)
+            .await?
+            .into();
+        let known = Vec::from_iter(past.fold.types.iter().map(|stored| hosted::shown_name(stored)));
+        if own.get(&name).is_none() && !known.contains(&hosted::shown_name(&name)) {
+            return Err(Failure::failed(visible(&format!(
+                "at this cut, namespace {namespace:?} has no actor type {name:?}; its types are: {}",
+                known.join(", ")
+            ))));
+        }
+        search.show(Searched::Cut(&mut past), query, actors::rows).await?;
         if self.sends {
-            print_sends(&cut.past, is_json)?;
+            print_sends(&past, search.json)?;
         }
-        cut.gap.as_ref().map_or(Ok(()), |gap| {
-            Err(Failure::failed(format!(
-                "the result may be incomplete: {gap}. --at chooses another cut"
-            )))
+        past::gap(&cut, namespace)?.map_or(Ok(()), |gap| {
+            let text = format!("the result may be incomplete: {gap}. --at chooses another cut");
+            Err(Failure::failed(text))
         })
     }
 }
 
 fn print_sends(past: &Past, is_json: bool) -> Outcome {
-    let (mut rows, mut has_any) = (Vec::new(), false);
-    let flush =
-        |rows: &mut Vec<Vec<String>>| print(&format!("\n{}", table(&SENDS_HEAD, &std::mem::take(rows))));
-    past.sends(|send: ShownSend<Value>| -> Outcome {
+    let (mut tables, mut has_any) = (Tables::default(), false);
+    past.sends(|send| {
         has_any = true;
+        let send = json!(send);
         if is_json {
             return print(&json!({ "send": send }).to_string());
         }
-        let (id, args) = (send.id.to_string(), cell(&send.args.to_string()));
-        rows.push(vec![id, send.status, send.source, send.target, send.action, args]);
-        if rows.len() >= TABLE_ROWS {
-            flush(&mut rows)?;
-        }
-        Ok(())
+        let texts = ["id", "status", "source", "target", "action"].map(|name| super::text_of(&send[name]));
+        tables.add(
+            &SENDS_HEAD,
+            vec![[&texts[..], &[value_cell(&send["args"])]].concat()],
+        )
     })?;
     if !has_any {
         say("no send was under way");
     }
-    if rows.is_empty() { Ok(()) } else { flush(&mut rows) }
-}
-
-impl SearchedCut {
-    /// Tells a misspelt type from one without actors, as far as a backup can.
-    pub(super) fn check_type(&self, namespace: &str, name: &str) -> Outcome {
-        let types = self.past.with_fold(|fold| fold.types.clone());
-        let known = Vec::from_iter(types.iter().map(|stored| hosted::shown_name(stored)));
-        if self.is_own_type || known.contains(&name) {
-            return Ok(());
-        }
-        Err(Failure::failed(visible(&format!(
-            "at this cut, namespace {namespace:?} has no actor type {name:?}; its types are: {}",
-            known.join(", ")
-        ))))
-    }
+    tables.flush()
 }

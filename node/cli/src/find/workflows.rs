@@ -4,8 +4,10 @@ use clinch_types::WallMs;
 use clinch_types::find::{Found, Query, Run, RunFilter};
 use serde_json::{Value, json};
 
-use super::{Row, Search, Selected, cell, retry, runs};
+use super::{Row, Search, cell, retry, runs};
 use crate::exit::Outcome;
+
+const HEAD: [&str; 6] = ["TYPE", "KEY", "WORKFLOW", "STATUS", "BEGAN", "ERROR"];
 
 /// List, cancel, retry and discard the runs of workflows
 #[derive(Debug, clap::Args)]
@@ -81,24 +83,18 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         workflows,
         ..search.query()
     };
-    search
-        .run(
-            query,
-            &["TYPE", "KEY", "WORKFLOW", "STATUS", "BEGAN", "ERROR"],
-            rows,
-        )
-        .await
+    search.run(&query, rows).await
 }
 
-fn rows(mut actor: Found<Value>) -> Vec<Row> {
+fn rows(mut actor: Found<Value>, _: &Query) -> Vec<Row> {
     let runs = std::mem::take(&mut actor.workflows);
     let row = |run: Run| Row {
         json: json!(Line {
             actor: &actor,
             run: &run
         }),
-        selected: Selected::default(),
-        cells: vec![
+        head: HEAD.map(str::to_owned).into(),
+        lines: vec![vec![
             actor.name.clone(),
             actor.key.clone(),
             run.workflow,
@@ -106,7 +102,7 @@ fn rows(mut actor: Found<Value>) -> Vec<Row> {
             run.began_ms
                 .map_or_else(|| "-".to_owned(), |ms| clinch_backup::time::show(WallMs(ms))),
             cell(run.error.as_deref().unwrap_or("-")),
-        ],
+        ]],
     };
     runs.into_iter().map(row).collect()
 }

@@ -84,6 +84,30 @@ pub(crate) fn read_list(list: &Path, within: &InNamespace) -> Outcome<BTreeSet<(
         .usage()
 }
 
+/// Asks no cluster, because the actor may be destroyed. An id or a printed key costs one more pass over the backup.
+pub(crate) async fn in_backup(address: Address, source: &Source) -> Outcome<Wanted> {
+    let (archive, cut) = (Archive::new(&*source.target), &source.cut);
+    if let Some(id) = address.own_id() {
+        let name = export::name_in_backup(archive, cut, id).await.map_err(failure)?;
+        let name =
+            name.filter(|name| address.is_in_any_namespace || name.namespace == address.literal.namespace);
+        let text = format!(
+            "cut {} has no actor {id}: check the cut and --namespace, or give its type and key",
+            cut.number
+        );
+        return name.map(Wanted::exactly).ok_or_else(|| Failure::failed(text));
+    }
+    let literal = Wanted::shown_as(address.literal, None);
+    if let Some(printed) = address.printed {
+        let left_out =
+            export::from_backup(archive, cut, std::slice::from_ref(&literal), &mut std::io::sink()).await;
+        if !left_out.map_err(failure)?.missing.is_empty() {
+            return Ok(Wanted::shown_as(printed, None));
+        }
+    }
+    Ok(literal)
+}
+
 impl Selection {
     pub(super) fn reads_stdin(&self) -> bool {
         self.list.as_deref() == Some(Path::new("-"))
@@ -118,34 +142,11 @@ impl Selection {
         )])
     }
 
-    /// Asks no cluster, because the actor may be destroyed. An id or a printed key costs one more pass over the backup.
     pub(super) async fn in_backup(&self, source: &Source) -> Outcome<Vec<Wanted>> {
         if let Some(listed) = self.listed() {
             return listed;
         }
-        let (address, archive) = (self.address()?, Archive::new(&*source.target));
-        if let Some(id) = address.own_id() {
-            let name = export::name_in_backup(archive, &source.cut, id)
-                .await
-                .map_err(failure)?;
-            let name =
-                name.filter(|name| address.is_in_any_namespace || name.namespace == self.within.name());
-            let missing = || {
-                Failure::failed(format!(
-                    "cut {} has no actor {id}: check --at and --namespace",
-                    source.cut.number
-                ))
-            };
-            return Ok(vec![Wanted::exactly(name.ok_or_else(missing)?)]);
-        }
-        let literal = vec![Wanted::shown_as(address.literal, None)];
-        if let Some(printed) = address.printed {
-            let left_out = export::from_backup(archive, &source.cut, &literal, &mut std::io::sink()).await;
-            if !left_out.map_err(failure)?.missing.is_empty() {
-                return Ok(vec![Wanted::shown_as(printed, None)]);
-            }
-        }
-        Ok(literal)
+        Ok(vec![Box::pin(in_backup(self.address()?, source)).await?])
     }
 
     /// Fails if a printed key has led to one actor in the backup, while the same word names another one in the cluster.

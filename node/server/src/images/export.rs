@@ -2,14 +2,14 @@
 //!
 //! Invariant: each actor is of one moment. From a backup, all are of the same one, and no file is read twice.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io::Write;
 
 use anyhow::{Result, bail};
 use clinch_backup::image::Writer;
 use clinch_backup::{Archive, Manifest, rows};
 use clinch_membership::ClusterState;
-use clinch_shard::images::{Fold, Folded, Name, Reply, Step};
+use clinch_shard::images::{Fold, Folded, Name, Reply, ShardMark, Step};
 use clinch_types::{ActorId, ShardId, hosted};
 use futures_util::TryStreamExt as _;
 
@@ -94,39 +94,50 @@ impl<'a> Export<'a> {
     }
 }
 
-/// The namespaces that live in another region than a shard.
-pub(super) fn elsewhere(state: &ClusterState, shard: ShardId) -> BTreeSet<String> {
-    let pinned = state.homes().pinned;
-    let elsewhere = pinned.iter().filter(|(_, home)| **home != state.region_of(shard));
-    elsewhere.map(|(name, _)| name.clone()).collect()
+/// Applies the writes of a cut to a fold, and then those that each later cut adds.
+#[derive(Default)]
+pub struct Replay {
+    last: Option<Manifest>,
+    marks: BTreeMap<ShardId, ShardMark>,
 }
 
-/// Applies the writes of one file.
-pub(super) fn apply(fold: &mut Fold, mut writes: &[u8]) -> Result<()> {
-    while let Some((key, value)) = rows::next(&mut writes)? {
-        fold.apply(key, value)?;
-    }
-    Ok(())
-}
-
-/// Applies the writes of some shards of a cut.
-pub(super) async fn fold_cut(
-    archive: Archive<'_>,
-    cut: &Manifest,
-    is_read: impl Fn(ShardId) -> bool,
-    fold: &mut Fold,
-) -> Result<()> {
-    let state = ClusterState::decode(cut.state())?;
-    for (shard, last_record, mut files) in archive.shards(cut) {
-        if is_read(shard) && fold.begin_shard(Some(last_record))? {
-            fold.elsewhere = elsewhere(&state, shard);
-            while let Some(writes) = files.try_next().await? {
-                apply(fold, &writes)?;
+impl Replay {
+    /// With a namespace, only its region is read: a lost one may still have old records.
+    pub async fn advance(
+        &mut self,
+        archive: Archive<'_>,
+        cut: &Manifest,
+        only: Option<&str>,
+        fold: &mut Fold,
+    ) -> Result<()> {
+        let (state, mut marks) = (
+            ClusterState::decode(cut.state())?,
+            std::mem::take(&mut self.marks),
+        );
+        let (pinned, home) = (state.homes().pinned, only.and_then(|name| state.pinned_to(name)));
+        fold.begin_cut()?;
+        for (shard, last_record) in cut.last_records() {
+            let region = state.region_of(shard);
+            if home.is_some_and(|home| home != region) || !fold.begin_shard(Some(last_record))? {
+                continue;
             }
+            let shared = self.last.as_ref().and_then(|last| cut.continues(last, shard));
+            let known = shared.filter(|_| marks.remove(&shard).is_some_and(|mark| fold.resume(mark)));
+            let elsewhere = pinned.iter().filter(|(_, home)| **home != region);
+            fold.elsewhere = elsewhere.map(|(name, _)| name.clone()).collect();
+            let mut files = archive.writes_after(cut, shard, known.unwrap_or(0));
+            while let Some(writes) = files.try_next().await? {
+                let mut rest = &writes[..];
+                while let Some((key, value)) = rows::next(&mut rest)? {
+                    fold.apply(key, value)?;
+                }
+            }
+            self.marks.insert(shard, fold.mark());
             fold.end_shard()?;
         }
+        self.last = Some(cut.clone());
+        Ok(())
     }
-    Ok(())
 }
 
 /// The stored name that an id has, or has had, in a cut.
@@ -155,7 +166,7 @@ pub async fn from_backup(
         Fold::of_names(wanted.iter().flat_map(|wanted| &wanted.0)),
         Export::new(out)?,
     );
-    fold_cut(archive, cut, |_| true, &mut fold).await?;
+    Replay::default().advance(archive, cut, None, &mut fold).await?;
     wanted.iter().try_for_each(|wanted| export.add(&fold, wanted))?;
     export.finish()
 }

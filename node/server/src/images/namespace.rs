@@ -15,7 +15,7 @@ use futures_util::TryStreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 
-use super::export::fold_cut;
+use super::export::Replay;
 use super::file::{CHANGED, Entries, Header, write_actor};
 use super::{Closing, Owners, PART_BYTES, ROW_BYTES, Request};
 
@@ -41,15 +41,9 @@ impl NamespaceCut {
             state.imports.get(namespace).copied().map(|import| import.version) == stopped,
             "namespace {namespace:?} was being imported at this cut: choose another one"
         );
-        // A lost region may still have old records.
-        let is_read = |shard| {
-            state
-                .pinned_to(namespace)
-                .is_none_or(|home| home == state.region_of(shard))
-        };
-        let mut fold = Fold::of_namespace(namespace);
+        let (mut fold, mut replay) = (Fold::of_namespace(namespace), Replay::default());
         fold.is_intact = stopped.is_some();
-        fold_cut(archive, cut, is_read, &mut fold).await?;
+        replay.advance(archive, cut, Some(namespace), &mut fold).await?;
         let header = Header {
             namespace: namespace.to_owned(),
             at: cut.at,

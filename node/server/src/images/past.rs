@@ -1,20 +1,16 @@
-//! Reads cuts of a backup for a search, for the history of an actor, and for the restore of a tenant.
+//! Reads cuts of a backup for a search, and for the restore of a tenant.
 //!
-//! Invariant: a file is read once, unless its shard gives a wanted slot away.
 //! Not here: reading an actor (`clinch-shard`).
 
-use std::collections::BTreeMap;
 use std::io::Write;
 
 use anyhow::{Result, bail, ensure};
 use clinch_backup::{Archive, Manifest};
 use clinch_membership::ClusterState;
-use clinch_shard::Past;
-use clinch_shard::images::{Fold, ShardMark};
-use clinch_types::{Key, RegionId, ShardId};
-use futures_util::TryStreamExt as _;
+use clinch_shard::images::Fold;
+use clinch_types::{Key, RegionId};
 
-use super::export::{Export, LeftOut, Wanted, apply, elsewhere, fold_cut};
+use super::export::{Export, LeftOut, Replay, Wanted};
 
 /// Why a cut may lack actors of a namespace.
 pub fn gap(cut: &Manifest, namespace: &str) -> Result<Option<String>> {
@@ -38,10 +34,8 @@ pub async fn read(archive: Archive<'_>, cut: &Manifest, namespace: &str, mut fol
         "cut {} has no namespace {namespace:?}: check --namespace and --at",
         cut.number
     );
-    // A lost region may still have old records.
-    let home = state.pinned_to(namespace);
-    let is_read = |shard| home.is_none_or(|home| home == state.region_of(shard));
-    fold_cut(archive, cut, is_read, &mut fold).await?;
+    let mut replay = Replay::default();
+    replay.advance(archive, cut, Some(namespace), &mut fold).await?;
     Ok(fold)
 }
 
@@ -77,40 +71,4 @@ pub async fn export_tenant(
         tenant.escaped()
     );
     export.finish()
-}
-
-/// Takes a fold from cut to cut.
-#[derive(Default)]
-pub struct Replay {
-    last: Option<Manifest>,
-    marks: BTreeMap<ShardId, ShardMark>,
-}
-
-impl Replay {
-    /// Reads only the files that this cut has added. A shard that was copied anew is read from its start.
-    pub async fn advance(&mut self, archive: Archive<'_>, cut: &Manifest, past: &Past) -> Result<()> {
-        let state = ClusterState::decode(cut.state())?;
-        let mut marks = std::mem::take(&mut self.marks);
-        past.with_fold(Fold::begin_cut)?;
-        for (shard, last_record) in cut.last_records() {
-            if !past.with_fold(|fold| fold.begin_shard(Some(last_record)))? {
-                continue;
-            }
-            let shared = self.last.as_ref().and_then(|last| cut.continues(last, shard));
-            let resume =
-                |(files, mark): (usize, ShardMark)| past.with_fold(|fold| fold.resume(mark)).then_some(files);
-            let known = shared.zip(marks.remove(&shard)).and_then(resume);
-            let mut files = archive.writes_after(cut, shard, known.unwrap_or(0));
-            while let Some(writes) = files.try_next().await? {
-                past.with_fold(|fold| apply(fold, &writes))?;
-            }
-            past.with_fold(|fold| {
-                self.marks.insert(shard, fold.mark());
-                fold.elsewhere = elsewhere(&state, shard);
-                fold.end_shard()
-            })?;
-        }
-        self.last = Some(cut.clone());
-        Ok(())
-    }
 }

@@ -17,6 +17,7 @@ use clinch_actor::database::patching;
 use clinch_storage::ScratchMap;
 use clinch_types::{ActorId, Slot, Version, WallMs, codec, hosted};
 
+pub use self::open_sends::OpenSend;
 pub use self::searched::ShardMark;
 use super::{Identity, Name, Row, rows};
 use crate::SlotSet;

@@ -50,36 +50,9 @@ impl Fold {
 
     /// All shards have ended. Returns the highest version of an actor.
     pub fn end_namespace(&mut self) -> io::Result<Version> {
-        let Scope::Namespace(namespace) = &self.scope else {
-            return Ok(self.highest);
-        };
-        let nameless = Name {
-            namespace: namespace.clone(),
-            actor_type: String::new(),
-            key: Key::default(),
-        };
         for source in 1..=self.source {
             let mut after = Vec::new();
-            while let Some((id, _)) = self.map.next(&Table::Senders.key(source, &[]), &after)? {
-                after = id;
-                if self.map.get(&Table::Other.key(source, &[&after]))?.is_some() {
-                    continue;
-                }
-                let id = ActorId::from_bytes(after[..].try_into().map_err(io::Error::other)?)
-                    .map_err(io::Error::other)?;
-                let destroyed = || Identity {
-                    id,
-                    name: nameless.clone(),
-                    created: WallMs(0),
-                };
-                let identity = self
-                    .get(&Table::Wanted.key(source, &[&after]))?
-                    .unwrap_or_else(destroyed);
-                let sender = Folded {
-                    identity,
-                    version: Version(0),
-                    source,
-                };
+            while let Some(sender) = self.next_sender(source, &mut after)? {
                 if sender.identity.is_destroyed() && self.sends_into_namespace(&sender)? {
                     self.put(&Table::Destroyed.key(0, &[&after]), &sender.identity)?;
                 }
@@ -89,6 +62,35 @@ impl Fold {
             }
         }
         Ok(self.highest)
+    }
+
+    /// The next actor of a source that has had sends, unless it is known to be of another namespace.
+    pub(super) fn next_sender(&self, source: u32, after: &mut Vec<u8>) -> io::Result<Option<Folded>> {
+        while let Scope::Namespace(namespace) = &self.scope
+            && let Some((key, _)) = self.map.next(&Table::Senders.key(source, &[]), &after[..])?
+        {
+            after.clone_from(&key);
+            if self.map.get(&Table::Other.key(source, &[&key]))?.is_some() {
+                continue;
+            }
+            let id = ActorId::from_bytes(key[..].try_into().map_err(io::Error::other)?)
+                .map_err(io::Error::other)?;
+            let name = Name {
+                namespace: namespace.clone(),
+                actor_type: String::new(),
+                key: Key::default(),
+            };
+            let (known, created) = (
+                self.get::<Identity>(&Table::Wanted.key(source, &[&key]))?,
+                WallMs(0),
+            );
+            return Ok(Some(Folded {
+                identity: known.unwrap_or(Identity { id, name, created }),
+                version: Version(0),
+                source,
+            }));
+        }
+        Ok(None)
     }
 
     /// The next destroyed actor that still stores a send. That may have arrived, and then is in no image.
@@ -172,13 +174,7 @@ impl Fold {
         match send.target() {
             _ if !sender.is_destroyed() => Ok(true),
             Target::Key { namespace, .. } => Ok(*namespace == sender.name.namespace),
-            Target::Id(id) => (1..=self.source).try_fold(false, |is_known, source| {
-                Ok(is_known
-                    || self
-                        .map
-                        .get(&Table::Wanted.key(source, &[id.as_bytes()]))?
-                        .is_some())
-            }),
+            Target::Id(id) => Ok(self.name_of(*id)?.is_some()),
         }
     }
 

@@ -1,7 +1,8 @@
 //! A search in the writes of a shard up to each of its commits, as in the cuts of a backup.
 
 use clinch_seams::NodeRng;
-use clinch_shard::{Past, ShownSend};
+use clinch_shard::Past;
+use clinch_shard::images::OpenSend;
 use clinch_storage::{Batch, Write};
 use clinch_types::WallMs;
 use clinch_types::find::{Found, Query};
@@ -73,14 +74,13 @@ fn query(actor_type: &str, field: &str) -> Query {
     }
 }
 
-fn search(query: Query, log: &[Batch]) -> Past {
-    let past = Past::new(query, Registry::new(), WallMs(86_400_000), NodeRng::new(Some(1))).unwrap();
-    past.with_fold(|fold| {
-        *fold = Fold::of_namespace("default");
-        fold.begin_shard(None).unwrap();
-        apply(fold, log);
-        fold.end_shard().unwrap();
-    });
+fn search(query: &Query, log: &[Batch]) -> Past {
+    let mut past = Past::new(query, Registry::new(), WallMs(86_400_000), NodeRng::new(Some(1))).unwrap();
+    let mut fold = Fold::of_namespace("default");
+    fold.begin_shard(None).unwrap();
+    apply(&mut fold, log);
+    fold.end_shard().unwrap();
+    past.fold = fold.into();
     past
 }
 
@@ -109,16 +109,16 @@ async fn total_is_constant() {
     sleep(Duration::from_secs(10)).await;
     let (log, mut seen) = (engine.log(), Vec::new());
     for cut in first..=log.len() {
-        let (mut past, mut sends) = (search(query("purse", "balance"), &log[..cut]), Vec::new());
+        let (mut past, mut sends) = (search(&query("purse", "balance"), &log[..cut]), Vec::new());
         let balances = matches(&mut past)
             .into_iter()
             .map(|purse| purse.fields["balance"].clone());
-        let keep = |send: ShownSend<Value>| -> std::io::Result<()> {
+        let keep = |send: OpenSend| -> std::io::Result<()> {
             sends.push(send);
             Ok(())
         };
         past.sends(keep).unwrap();
-        let amounts = balances.chain(sends.iter().map(|send| send.args[0].clone()));
+        let amounts = balances.chain(sends.iter().map(|send| json!(send.args)[0].take()));
         let total: i64 = amounts.map(|amount| amount.as_i64().unwrap()).sum();
         assert_eq!(total, TOTAL, "cut {cut}: {sends:?}");
         assert!(cut < log.len() || sends.is_empty(), "{sends:?}");
@@ -156,22 +156,22 @@ async fn past_reads_patched_states_and_pages_in_a_new_fold_and_in_one_that_goes_
         sql: Some("SELECT count(*) AS editions, date('now') AS day FROM editions".to_owned()),
         ..query("book", "edition")
     };
-    let (going_on, mut mark, mut read) = (search(query.clone(), &[]), None, 0);
-    going_on.with_fold(|fold| *fold = Fold::of_names([&book]));
+    let (mut going_on, mut mark, mut read) = (search(&query, &[]), None, 0);
+    going_on.fold = Fold::of_names([&book]).into();
     for edition in 1..=3 {
         engine.get::<Book>("a").print().await.unwrap();
         let log = engine.log();
-        let actor = going_on.with_fold(|fold| {
-            fold.begin_cut().unwrap();
-            fold.begin_shard(None).unwrap();
-            assert!(mark.take().is_none_or(|mark| fold.resume(mark)));
-            apply(fold, &log[read..]);
-            (mark, read) = (Some(fold.mark()), log.len());
-            fold.end_shard().unwrap();
-            fold.actor(&book).unwrap().unwrap()
-        });
-        let one: Found<Value> = going_on.one(&actor, &mut Vec::new()).unwrap();
-        assert_eq!(json!(matches(&mut search(query.clone(), &log))), json!([one]));
+        let fold = std::sync::Arc::get_mut(&mut going_on.fold).unwrap();
+        fold.begin_cut().unwrap();
+        fold.begin_shard(None).unwrap();
+        assert!(mark.take().is_none_or(|mark| fold.resume(mark)));
+        apply(fold, &log[read..]);
+        (mark, read) = (Some(fold.mark()), log.len());
+        fold.end_shard().unwrap();
+        let actor = fold.actor(&book).unwrap().unwrap();
+        going_on.look_at(&actor).unwrap();
+        let one: Found<Value> = going_on.take().unwrap().actors.remove(0);
+        assert_eq!(json!(matches(&mut search(&query, &log))), json!([one]));
         let expected = json!([edition, [{ "editions": edition, "day": "1970-01-02" }]]);
         assert_eq!(json!([one.fields["edition"], one.rows]), expected);
     }
