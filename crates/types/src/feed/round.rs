@@ -54,7 +54,7 @@ pub struct Cursor {
 /// The error for a cursor that must not be continued here.
 pub fn other_cluster() -> ActorError {
     let text = "the cursor is of another cluster or namespace, or the cluster was restored since: check the address. \
-                To replace all rows, follow without the cursor, or add --restart to the command";
+                To replace all rows, follow without the cursor, or add --restart to --into";
     ActorError::new("feed", "other_cluster", text)
 }
 

@@ -1,12 +1,8 @@
 //! `clinch actors find --follow`: the pages of `POST /actors/follow`, as lines of JSON.
-//!
-//! Invariant: a cursor is stored only after its page is written.
 
 use std::io::{self, ErrorKind, Write as _};
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Context as _;
 use clinch_client::{HttpClient, percent_encode};
 use clinch_types::feed::FeedPage;
 use clinch_types::find::{Found, Query};
@@ -28,14 +24,14 @@ pub(super) struct Follow {
     /// Print all matches and then their changes, as lines of JSON, until it is stopped
     #[arg(long)]
     pub(super) follow: bool,
-    /// Go on at the cursor in this file, and store each new one there
-    #[arg(long, value_name = "FILE", requires = "follow", conflicts_with = "into")]
-    cursor_file: Option<PathBuf>,
+    /// Go on after the page with this cursor
+    #[arg(long, value_name = "TEXT", requires = "follow", conflicts_with = "into")]
+    cursor: Option<String>,
     /// Keep this table current, in the PostgreSQL database of the variable CLINCH_POSTGRES_URL
     #[arg(long, value_name = "TABLE", requires = "follow")]
     into: Option<String>,
-    /// Ignore the stored cursor, and replace all rows
-    #[arg(long, requires = "follow")]
+    /// Ignore the cursor of the table, and replace all rows
+    #[arg(long, requires = "into", conflicts_with = "cursor")]
     restart: bool,
 }
 
@@ -51,12 +47,7 @@ pub(super) struct Pages {
 }
 
 impl Pages {
-    pub(super) fn new(search: &Search, query: Query) -> Outcome<Self> {
-        let query = Query {
-            limit: None,
-            is_repeatable: true,
-            ..query
-        };
+    pub(super) fn new(search: &Search, query: &Query) -> Outcome<Self> {
         query.parse().map_err(|error| Failure::usage(error.message))?;
         Ok(Self {
             client: search.remote.client()?,
@@ -111,7 +102,8 @@ impl Pages {
 }
 
 impl Follow {
-    pub(super) async fn run(&self, search: &Search, query: Query) -> Outcome {
+    pub(super) async fn run(&self, search: &Search, mut query: Query) -> Outcome {
+        (query.limit, query.is_repeatable) = (None, true);
         if let Some(table) = &self.into {
             #[cfg(feature = "postgres")]
             return Box::pin(super::postgres::run(search, query, table, self.restart)).await;
@@ -120,23 +112,15 @@ impl Follow {
                 "this program cannot write the table {table:?}: build it with the feature `postgres` of the crate clinch"
             )));
         }
-        let name = query.name.clone().unwrap_or_default();
-        let mut pages = Pages::new(search, query)?;
-        let mut cursor = match self.cursor_file.as_deref().filter(|_| !self.restart) {
-            Some(file) => load(file).with_context(|| format!("{} cannot be read", file.display()))?,
-            None => None,
-        };
-        if cursor.is_none() {
-            search.check_type(&name).await?;
+        let (mut pages, mut cursor) = (Pages::new(search, &query)?, self.cursor.clone());
+        if let (None, Some(name)) = (&cursor, &query.name) {
+            search.check_type(name).await?;
         }
         loop {
             let page = pages.after(cursor.as_deref(), true).await?;
             match write(&page) {
                 Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(()),
                 written => written?,
-            }
-            if let Some(file) = &self.cursor_file {
-                store(file, &page.cursor).with_context(|| format!("{} cannot be written", file.display()))?;
             }
             cursor = Some(page.cursor);
         }
@@ -152,20 +136,4 @@ fn write(page: &FeedPage<Found<Value>>) -> io::Result<()> {
     let end = json!({ "op": "page", "cursor": page.cursor, "current": page.current });
     writeln!(out, "{end}")?;
     out.flush()
-}
-
-fn load(file: &Path) -> io::Result<Option<String>> {
-    match std::fs::read_to_string(file) {
-        Ok(text) => Ok(Some(text.trim().to_owned()).filter(|text| !text.is_empty())),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-/// After a power loss the file may be older or empty. Both only repeat changes.
-fn store(file: &Path, cursor: &str) -> io::Result<()> {
-    let mut new = file.as_os_str().to_owned();
-    new.push(".new");
-    std::fs::write(&new, format!("{cursor}\n"))?;
-    std::fs::rename(new, file)
 }

@@ -1,8 +1,6 @@
 // Rust and TypeScript actors are followed over HTTP, and by the command.
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, readFileSync } from "node:fs";
-import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { assert, until } from "../lib/checks.mjs";
 
@@ -48,13 +46,11 @@ async function follows(t, name, action, field) {
 	const { gateway } = t.cluster;
 	const set = (key, value) => gateway.call(name, key, action, value);
 	const [query, overHttp, ofCommand] = [{ name, where: [`${field}>9`], fields: [field] }, new Table(), new Table()];
-	const file = join(t.cluster.dir, `${name}.cursor`);
-	const args = [name, "--where", `${field}>9`, "--fields", field, "--cursor-file", file];
+	const args = [name, "--where", `${field}>9`, "--fields", field];
 	const expect = async (values) => {
 		await overHttp.catchUp(gateway, query);
 		assert.equal(overHttp.values(field), values, "the table after a current page");
-		const isStored = () => existsSync(file) && readFileSync(file, "utf8").trim() === ofCommand.cursor;
-		await until(`the command has ${values}`, () => ofCommand.values(field) === values && isStored());
+		await until(`the command has ${values}`, () => ofCommand.values(field) === values && ofCommand.cursor);
 	};
 	for (const key of ["a", "b", "c", "d"]) await set(key, 10);
 	await withCommand(t, args, ofCommand, async () => {
@@ -65,10 +61,8 @@ async function follows(t, name, action, field) {
 	});
 	await gateway.must("DELETE", `/actors/${[...overHttp.rows.values()].find((row) => row.key === "c").actor_id}`);
 	await set("b", 12);
-	await withCommand(t, args, ofCommand, () => expect("a=11 b=12 d=10"));
+	await withCommand(t, [...args, "--cursor", ofCommand.cursor], ofCommand, () => expect("a=11 b=12 d=10"));
 
-	const restarted = new Table();
-	await withCommand(t, [...args, "--restart"], restarted, () => until("a walk", () => restarted.values(field) === "a=11 b=12 d=10"));
 	for (const wrong of [{ cursor: overHttp.cursor.slice(2) }, { count: true }, { filter: 1 }, { sql: "SELECT random()" }]) {
 		assert.equal((await gateway.request("POST", "/actors/follow", { ...query, ...wrong })).outcome, "400 validation.invalid_input", JSON.stringify(wrong));
 	}

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use self::address::{Address, first_failure};
 use self::batch::Batch;
-use self::table::{Expected, Table};
+use self::table::Table;
 use super::Search;
 use super::follow::{AGAIN, Pages};
 use crate::exit::{Failure, Outcome};
@@ -70,7 +70,7 @@ pub(super) async fn run(search: &Search, query: Query, into: &str, restart: bool
     let (name, address) = (table::name_in(into)?, Address::of_this_process()?);
     let mut sink = Sink {
         search,
-        pages: Pages::new(search, query.clone())?,
+        pages: Pages::new(search, &query)?,
         query,
         restart,
         has_connected: false,
@@ -111,15 +111,15 @@ impl Sink<'_> {
     /// Goes on from the stored cursor, until another sink has been faster.
     async fn write_pages(&mut self, table: &Table) -> Result<(), Stop> {
         let mut expected = match table.cursor().await? {
-            None => Expected::NoTable,
+            None => None,
             Some((_, false)) if self.has_table => {
                 let text = "a command with another query has taken it over: give each query its own table with --into";
                 return Err(failed(text));
             }
-            Some(_) if self.restart => Expected::AnyCursor,
+            Some(_) if self.restart => Some(String::new()),
             Some((cursor, has_this_query)) => {
                 self.has_table = has_this_query;
-                Expected::Cursor(cursor)
+                Some(cursor)
             }
         };
         // A misspelt type must not empty the table.
@@ -129,17 +129,20 @@ impl Sink<'_> {
         let mut waits = false;
         loop {
             let asked = Instant::now();
-            let page = self.pages.after(expected.cursor(), waits).await;
+            let page = self.pages.after(expected.as_deref(), waits).await;
             let page = page.map_err(|error| Stop::Failed(error.into()))?;
             waits = asked.elapsed() < FRESH;
             let batch = Batch::of(page.changes, &self.query);
             let current = page.current.then_some(asked);
-            if !table.write(&expected, &batch, &page.cursor, current).await? {
+            if !table
+                .write(expected.as_deref(), &batch, &page.cursor, current)
+                .await?
+            {
                 return Ok(());
             }
             (self.restart, self.has_table) = (false, true);
             self.delay.clear();
-            expected = Expected::Cursor(page.cursor);
+            expected = Some(page.cursor);
         }
     }
 }

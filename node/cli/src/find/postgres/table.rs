@@ -31,22 +31,6 @@ pub(super) fn name_in(text: &str) -> Outcome<(&str, &str)> {
     Ok((schema, table))
 }
 
-/// What a page must find, to be written.
-pub(super) enum Expected {
-    NoTable,
-    AnyCursor,
-    Cursor(String),
-}
-
-impl Expected {
-    pub(super) fn cursor(&self) -> Option<&str> {
-        match self {
-            Self::NoTable | Self::AnyCursor => None,
-            Self::Cursor(cursor) => Some(cursor.as_str()),
-        }
-    }
-}
-
 pub(super) struct Table {
     client: Client,
     /// The key of its cursor.
@@ -104,10 +88,11 @@ impl Table {
         Ok(Some((row.try_get(0)?, row.try_get(1)?)))
     }
 
-    /// Writes a page, unless it does not find what is expected. `current` is when a page with `current` was asked for.
+    /// Writes a page if it finds the `expected` cursor: `None` stands for no table, and the empty one for any cursor.
+    /// `current` is when a page with `current` was asked for.
     pub(super) async fn write(
         &self,
-        expected: &Expected,
+        expected: Option<&str>,
         batch: &Batch,
         cursor: &str,
         current: Option<Instant>,
@@ -121,9 +106,9 @@ impl Table {
              WHERE name = $2 AND relation = to_regclass($1) AND $3 IN ('', cursor) RETURNING 1"
         );
         let age = current.map(|asked| format!("{:.6} seconds", asked.elapsed().as_secs_f64()));
-        let (before, age) = (expected.cursor().unwrap_or_default(), age.unwrap_or_default());
+        let (before, age) = (expected.unwrap_or_default(), age.unwrap_or_default());
         let texts: [&str; 6] = [table, &self.name, before, cursor, &self.query, &age];
-        let has_table = !matches!(expected, Expected::NoTable) || self.create().await?;
+        let has_table = expected.is_some() || self.create().await?;
         if !has_table || run(client, &sql, &texts).await?.is_empty() {
             return client.batch_execute("ROLLBACK").await.map(|()| false);
         }
