@@ -199,8 +199,4 @@ fn restore_of_a_tenant_takes_whole_parts_of_keys_and_can_be_undone() {
         shell.out(command.as_str().unwrap().strip_prefix("clinch ").unwrap());
     }
     assert_eq!(all(), before);
-    increment(&["acme new"]);
-    shell.out(&format!("{restore} acme --yes --keep-newer"));
-    let kept = counts();
-    assert_eq!(json!([kept["acme/a"], kept["acme/new"]]), json!([1, 2]));
 }

@@ -114,17 +114,14 @@ impl How {
         fork_as: Option<Key>,
     ) -> Outcome {
         let import = Import::new(gateway, &self.shared, fork_as, self.replace)?;
-        let Some(Done {
-            actors: done, undo, ..
-        }) = import.run(image, || Ok(())).await?
-        else {
+        let Some(Done { actors, undo, .. }) = import.run(image, || Ok(())).await? else {
             return Ok(());
         };
         print(&if self.shared.common.json {
-            json!({ "imported": Vec::from_iter(done.iter().map(|(name, id)| actor_json(name, *id))), "undo": undo })
+            json!({ "imported": Vec::from_iter(actors.iter().map(|(name, id)| actor_json(name, *id))), "undo": undo })
                 .to_string()
         } else {
-            let rows = done
+            let rows = actors
                 .iter()
                 .map(|(name, id)| vec![name.to_string(), id.to_string()]);
             table(&["IMPORTED", "ID"], &Vec::from_iter(rows))

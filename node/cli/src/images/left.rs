@@ -16,22 +16,16 @@ use crate::exit::Outcome;
 use crate::terminal::say;
 use crate::typed::Ask as _;
 
-/// The undelivered sends that `present` has made after the image was taken. If the image is of another actor, all of them.
-fn undone<'a>(image: &'a Summary, present: &'a Summary) -> impl Iterator<Item = (SendId, &'a ListedSend)> {
+/// The undelivered sends that `present` has made after the image was taken. Without an image of this actor, all of them.
+fn undone<'a>(image: Option<&Summary>, present: &'a Summary) -> Vec<(SendId, &'a ListedSend)> {
     let source = present.identity.id;
-    let is_undone = move |send: &&ListedSend| {
-        source != image.identity.id
-            || send.is_after(image.version) && !image.listed_sends.iter().any(|known| known.is(send))
+    let is_undone = |send: &&ListedSend| match image.filter(|image| image.identity.id == source) {
+        Some(image) => send.is_after(image.version) && !image.listed_sends.iter().any(|known| known.is(send)),
+        None => true,
     };
-    present.listed_sends.iter().filter(is_undone).map(move |send| {
-        (
-            SendId {
-                source,
-                number: send.number,
-            },
-            send,
-        )
-    })
+    let id = |number| SendId { source, number };
+    let sends = present.listed_sends.iter().filter(is_undone);
+    sends.map(|send| (id(send.number), send)).collect()
 }
 
 /// For an actor that was destroyed after the image: a copy of its summary that lists the sends which the cluster still has of it.
@@ -83,7 +77,7 @@ pub(super) fn show(image: &Summary, senders: &[&Summary], lines: &mut Lines) -> 
             &format!("a send that was under way {fate}: {}", send.text),
         );
     }
-    let left = Vec::from_iter(senders.iter().flat_map(|sender| undone(image, sender)));
+    let left = Vec::from_iter(senders.iter().flat_map(|sender| undone(Some(image), sender)));
     for (id, send) in &left {
         lines.say(
             &senders[0].identity.name,
@@ -98,23 +92,9 @@ pub(super) fn show(image: &Summary, senders: &[&Summary], lines: &mut Lines) -> 
 }
 
 /// Drops the sends that the replaced actor has made after the image, and says for each whether it may still arrive.
-pub(super) async fn drop_undone(gateway: &Gateway, image: &Summary, replaced: &Summary) -> Outcome {
-    drop_sends(gateway, undone(image, replaced).collect()).await
-}
-
-/// The same for all sends of an actor that no image has.
-pub(super) async fn drop_all(gateway: &Gateway, actor: &Summary) -> Outcome {
-    let (source, mut sends) = (actor.identity.id, Vec::new());
-    for send in &actor.listed_sends {
-        let number = send.number;
-        sends.push((SendId { source, number }, send));
-    }
-    drop_sends(gateway, sends).await
-}
-
-async fn drop_sends(gateway: &Gateway, sends: Vec<(SendId, &ListedSend)>) -> Outcome {
+pub(super) async fn drop_undone(gateway: &Gateway, image: Option<&Summary>, replaced: &Summary) -> Outcome {
     // Newest first: sends are delivered in order, so dropping an earlier one would release the next.
-    for (id, send) in sends.into_iter().rev() {
+    for (id, send) in undone(image, replaced).into_iter().rev() {
         let path = format!("/cluster/sends/drop?id={id}&status={}", status(send));
         let page = gateway.client.ask::<SendsPage>(Method::POST, &path, None).await?;
         let fate = if page.sends.is_empty() {

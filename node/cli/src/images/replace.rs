@@ -230,12 +230,12 @@ impl<'a> Import<'a> {
         for (actor, (name, _)) in image.actors.iter().zip(&done.actors) {
             let senders = present.get(name).into_iter().flatten().chain(destroyed.get(name));
             for sender in senders.filter(|_| self.args.work.drop_pending_work) {
-                left::drop_undone(self.gateway, actor, sender).await?;
+                left::drop_undone(self.gateway, Some(actor), sender).await?;
             }
         }
         for (name, _) in done.destroyed.iter().filter(|_| self.args.work.drop_pending_work) {
             if let Some(Some(sender)) = present.get(name) {
-                left::drop_all(self.gateway, sender).await?;
+                left::drop_undone(self.gateway, None, sender).await?;
             }
         }
         match (imported, done.actors.len()) {
@@ -334,15 +334,15 @@ fn show_rows(rows: &[Vec<String>]) {
 
 fn row_of_newer(name: &Name, id: ActorId, now: Option<&Summary>) -> Vec<String> {
     let change = match now {
-        Some(_) => "is newer than the cut: destroyed, unless you add --keep-newer",
+        Some(_) => "is newer than the cut: destroyed",
         None => "is newer than the cut and was not read: destroyed, perhaps without an undo",
     };
     let left = now.map_or_else(|| "-".to_owned(), |now| now.listed_sends.len().to_string());
     vec![
         name.to_string(),
         id.to_string(),
-        change.to_owned(),
-        "none".to_owned(),
+        change.into(),
+        "none".into(),
         left,
     ]
 }

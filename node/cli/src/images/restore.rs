@@ -31,9 +31,6 @@ pub(crate) struct Args {
     /// Restore the last cut at or before this time; default: the newest cut
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
     at: Option<WallMs>,
-    /// Do not destroy the actors of the tenant that the cut does not have
-    #[arg(long, conflicts_with_all = ["name", "list"])]
-    keep_newer: bool,
     /// Do not ask
     #[arg(long)]
     yes: bool,
@@ -57,7 +54,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             .check_unambiguous(&common.remote, &actor.identity.name)
             .await?;
     }
-    if let Some(of) = args.selection.tenant().filter(|_| !args.keep_newer) {
+    if let Some(of) = args.selection.tenant() {
         import.newer = Box::pin(tenant::newer(&gateway, of, &image.actors)).await?;
     }
     let and_newer = |verb: &str, count: usize| match count {
