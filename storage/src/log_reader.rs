@@ -14,7 +14,7 @@ use crate::{Batch, GroupId, Storage};
 /// Bytes after which a read ends. A page of a feed may need only a few entries.
 const BYTES_MAX: u64 = 64 << 10;
 
-/// Reads the log of one group. All its reads block. The default has no log.
+/// Reads the log of one group. Its reads block, and fail when the log does. The default has no log.
 #[derive(Debug, Clone, Default)]
 pub struct LogReader(Option<(Weak<Core>, GroupId)>);
 
@@ -38,9 +38,6 @@ impl LogReader {
     }
 
     /// The writes of the first entries after `after` that the log still has, up to `upto`.
-    ///
-    /// # Errors
-    /// When the log cannot be read.
     pub fn writes(&self, after: u64, upto: u64) -> io::Result<Vec<(LogId, Batch)>> {
         let (core, group) = self.open()?;
         let entries = core.log.read(group, after + 1, upto + 1, BYTES_MAX)?;
@@ -48,9 +45,6 @@ impl LogReader {
     }
 
     /// The term of an entry, and a hash of its writes. Of the purged entries, only the term of the last one is known.
-    ///
-    /// # Errors
-    /// When the log cannot be read.
     pub fn identify(&self, index: u64) -> io::Result<Option<(u64, Option<u32>)>> {
         let (core, group) = self.open()?;
         if let Some(entry) = core.log.read(group, index, index + 1, 0)?.pop() {

@@ -38,7 +38,6 @@ pub struct Feed {
     router: Router,
     namespace: String,
     query: Query,
-    /// Most changes in a page.
     limit: u32,
 }
 
@@ -59,16 +58,11 @@ fn shards_in(map: &RouteMap, homes: &Homes, regions: &[RegionId]) -> Vec<(Region
 
 impl Feed {
     /// A feed of a namespace. The `limit` of the query is that of the changes in a page.
-    ///
-    /// # Errors
-    /// When the query is invalid.
     pub fn new(router: Router, namespace: &str, mut query: Query) -> Result<Self, ActorError> {
         query.is_repeatable = true;
         query.parse()?;
         if query.count {
-            return Err(invalid(
-                "a feed cannot count: leave `count` out, and count its rows".to_owned(),
-            ));
+            return Err(invalid("a feed cannot count: leave `count` out".to_owned()));
         }
         Ok(Self {
             router,
@@ -89,19 +83,16 @@ impl Feed {
 
     /// Repeats rounds until there is a change, the feed has become current or a shard is newly away, for at most 20 s or until
     /// `is_over`. Cancel-safe.
-    ///
-    /// # Errors
-    /// As [`Feed::round`].
     pub async fn wait(&self, cursor: Option<&str>, is_over: impl Fn() -> bool) -> Result<Page, CallError> {
         let mut cursor = cursor.map(str::parse::<Cursor>).transpose()?;
-        let pace_of = |cursor: &Option<Cursor>| cursor.as_ref().map_or(Pace::Behind, Cursor::pace);
+        let pace_of = |cursor: &Option<Cursor>| cursor.as_ref().map_or(Pace::Behind, |cursor| cursor.pace);
         let (known, until) = (pace_of(&cursor), Instant::now() + WAIT_MAX);
         loop {
             if pace_of(&cursor) != Pace::Behind {
                 tokio::time::sleep(PAUSE).await;
             }
             let (page, next) = self.ask_all(cursor).await?;
-            let has_news = !page.changes.is_empty() || ![known, Pace::Behind].contains(&next.pace());
+            let has_news = !page.changes.is_empty() || ![known, Pace::Behind].contains(&next.pace);
             if has_news || Instant::now() >= until || is_over() {
                 return Ok(page);
             }
@@ -153,7 +144,7 @@ struct Asking<'a> {
 
 impl Asking<'_> {
     fn shard_for(&self, part: &Part, task: &Task) -> ShardId {
-        let shard = self.homes.shard_in(self.map, part.region(), part.slot_for(task));
+        let shard = self.homes.shard_in(self.map, part.region, part.slot_for(task));
         shard.unwrap_or_default()
     }
 
@@ -184,7 +175,7 @@ impl Asking<'_> {
     }
 
     async fn ask(&self, part: Part, task: Task) -> Result<Answer<Found<Value>>, CallError> {
-        let (region, shard) = (part.region(), self.shard_for(&part, &task));
+        let (region, shard) = (part.region, self.shard_for(&part, &task));
         let target = ActorId::new(region, part.slot_for(&task), 0);
         let timeout = match task {
             Task::Probe => PROBE_MAX,

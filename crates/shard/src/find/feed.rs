@@ -60,7 +60,7 @@ fn event_of(mutation: &Mutation, first: u16, term: u64) -> io::Result<Option<Eve
             let first = (first..Slot::COUNT).find(|slot| given.slots.contains(Slot(*slot)))?;
             // Giving raises the offset by one, and the new shard has got the epoch before that.
             let epoch = (term + given.epoch_offset).checked_sub(1)?;
-            Some(Event::Gave { first, epoch })
+            Some(Event::Gave(first, epoch))
         }),
         _ => None,
     })

@@ -18,7 +18,7 @@ mod tests;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::part::{Answer, Edit, Mark, Part, Position, Reply, Request, Share, Task};
+pub use self::part::{Answer, Mark, Part, Position, Reply, Request, Share, Task};
 pub use self::place::{Place, Span, Spot};
 pub use self::round::{Cursor, Outcome, Pace, Round, Subject, other_cluster};
 pub use self::step::{Entry, Event, Look, Records, Source, step};
@@ -42,24 +42,27 @@ pub struct FeedPage<A> {
 /// A change of a table that has at most one actor in each place.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
+#[expect(missing_docs, reason = "each case describes its fields")]
 pub enum Change<A> {
-    /// Replaces what is in a place.
+    /// Replaces what is in a place by one committed state of an actor, or by why it is unreadable.
     Put {
-        /// The place.
         place: Place,
-        /// The version of the actor.
         version: u64,
-        /// One committed state of it, or why it is unreadable.
         #[serde(flatten)]
         actor: A,
     },
     /// Deletes what is in these places, and in all between them.
-    Clear {
-        /// The first place.
-        first: Place,
-        /// The last place.
-        last: Place,
-    },
+    Clear { first: Place, last: Place },
+}
+
+impl<A> Change<A> {
+    fn put(place: Place, version: u64, actor: A) -> Self {
+        Self::Put {
+            place,
+            version,
+            actor,
+        }
+    }
 }
 
 /// A shard that has not answered for a page.
@@ -74,20 +77,13 @@ pub struct UnavailableShard {
 
 impl<A> FeedPage<A> {
     /// The same page with another form of its actors.
-    ///
-    /// # Errors
-    /// The first one of `convert`.
     pub fn try_map<B, E>(self, convert: impl Fn(A) -> Result<B, E>) -> Result<FeedPage<B>, E> {
         let changes = self.changes.into_iter().map(|change| match change {
             Change::Put {
                 place,
                 version,
                 actor,
-            } => convert(actor).map(|actor| Change::Put {
-                place,
-                version,
-                actor,
-            }),
+            } => convert(actor).map(|actor| Change::put(place, version, actor)),
             Change::Clear { first, last } => Ok(Change::Clear { first, last }),
         });
         Ok(FeedPage {

@@ -15,7 +15,8 @@ use crate::{ClusterId, RegionId, ShardId, Slot};
 /// The part of a cursor for some slots that one shard has.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 pub struct Part {
-    pub(super) region: RegionId,
+    /// The region of that shard.
+    pub region: RegionId,
     pub(super) slots: Range<u16>,
     /// `None` if no log tells what the consumer lacks. The walk then has all slots.
     pub(super) position: Option<Position>,
@@ -42,12 +43,10 @@ pub struct Position {
 
 /// Identifies an entry, also if a recovery has given its index to another one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the names are those of Raft")]
 pub struct Mark {
-    /// The shard.
     pub shard: ShardId,
-    /// The index.
     pub index: u64,
-    /// The term.
     pub term: u64,
     /// A hash of its writes. `None` if it is the last purged entry.
     pub digest: Option<u32>,
@@ -64,11 +63,6 @@ impl Part {
             is_away: false,
             slots,
         }
-    }
-
-    /// Its region.
-    pub fn region(&self) -> RegionId {
-        self.region
     }
 
     /// The slot whose owner does a task.
@@ -147,18 +141,15 @@ pub struct Share {
 
 /// The request of [`CallOp::Changes`](crate::CallOp::Changes), which gets a [`Reply`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the types describe the other fields")]
 pub struct Request {
     /// The cluster of the cursor.
     pub cluster: ClusterId,
     /// The shard that has all slots of the part, as far as the caller knows.
     pub shard: ShardId,
-    /// What is wanted.
     pub query: Query,
-    /// How far the consumer is.
     pub part: Part,
-    /// What to do.
     pub task: Task,
-    /// How much of it.
     pub share: Share,
 }
 
@@ -185,11 +176,9 @@ pub struct Answer<A> {
     pub(super) is_current: bool,
 }
 
-/// A change within a region.
+/// A change within a region. An actor has its version.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Edit<A> {
-    /// An actor, with its version.
+pub(super) enum Edit<A> {
     Put(Spot, u64, A),
-    /// No actor.
     Clear(Span),
 }

@@ -1,10 +1,8 @@
 //! The order of the actors in a feed: by region, then by slot, then by id. It is that of a search.
 
-use std::fmt;
 use std::ops::Range;
 
 use bincode::{Decode, Encode};
-use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 
 use crate::{ActorId, RegionId, Slot};
@@ -42,10 +40,9 @@ impl Spot {
 
 /// The spots from one to another, both included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the two ends")]
 pub struct Span {
-    /// The first one.
     pub first: Spot,
-    /// The last one.
     pub last: Spot,
 }
 
@@ -75,41 +72,9 @@ impl Span {
     }
 }
 
-/// The key of an actor in the table of a consumer. As text it is 36 hexadecimal digits, which sort in the same order.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
-    pub(super) region: RegionId,
-    pub(super) spot: Spot,
-}
+/// The key of an actor in the table of a consumer: 36 hexadecimal digits.
+pub type Place = String;
 
-impl fmt::Display for Place {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:04x}{:032x}", self.region.0, self.spot.0)
-    }
-}
-
-impl fmt::Debug for Place {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Place({self})")
-    }
-}
-
-impl Serialize for Place {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for Place {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        let halves = text.split_at_checked(4).filter(|_| text.len() == 36);
-        let place = halves.and_then(|(region, spot)| {
-            Some(Self {
-                region: RegionId(u16::from_str_radix(region, 16).ok()?),
-                spot: Spot(u128::from_str_radix(spot, 16).ok()?),
-            })
-        });
-        place.ok_or_else(|| D::Error::custom("a place is 36 hexadecimal digits"))
-    }
+pub(super) fn place(region: RegionId, spot: Spot) -> Place {
+    format!("{:04x}{:032x}", region.0, spot.0)
 }

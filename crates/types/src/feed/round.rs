@@ -10,7 +10,7 @@ use std::str::FromStr;
 use bincode::{Decode, Encode};
 
 use super::part::{Answer, Edit, Part, Share};
-use super::place::{Place, Span, Spot};
+use super::place::{Span, Spot, place};
 use super::{Change, FeedPage, UnavailableShard};
 use crate::find::invalid;
 use crate::{ActorError, RegionId, ShardId, Slot, codec, hash_128, planted};
@@ -48,7 +48,8 @@ pub struct Cursor {
     former: BTreeSet<RegionId>,
     /// Whether everything was cleared, because the namespace was removed.
     is_emptied: bool,
-    pace: Pace,
+    /// What its round has left.
+    pub pace: Pace,
 }
 
 /// The error for a cursor that must not be continued here.
@@ -80,23 +81,14 @@ impl FromStr for Cursor {
             let (body, sum) = bytes.split_last_chunk::<4>()?;
             (checksum(body) == *sum).then(|| codec::decode::<Self>(body).ok())?
         });
-        cursor.filter(Self::is_sound).ok_or_else(|| {
-            invalid(
-                "the cursor is damaged, or is not that of a feed: give the one of the last page, or none"
-                    .into(),
-            )
-        })
+        let text = "the cursor is damaged, or is not that of a feed: give the one of the last page, or none";
+        cursor.filter(Self::is_sound).ok_or_else(|| invalid(text.into()))
     }
 }
 
 impl Cursor {
-    /// What its round has left.
-    pub fn pace(&self) -> Pace {
-        self.pace
-    }
-
     fn regions(&self) -> BTreeSet<RegionId> {
-        self.parts.iter().map(Part::region).collect()
+        self.parts.iter().map(|part| part.region).collect()
     }
 
     fn is_sound(&self) -> bool {
@@ -147,10 +139,7 @@ pub struct Round {
 
 impl Round {
     /// Begins a round whose page has at most `limit` changes, unless a single step needs more. `shards` has the slots of each shard
-    /// in the regions of the namespace.
-    ///
-    /// # Errors
-    /// `feed.other_cluster`.
+    /// in the regions of the namespace. Fails with `feed.other_cluster`.
     pub fn begin(
         cursor: Option<Cursor>,
         subject: Subject,
@@ -265,13 +254,7 @@ impl Round {
             let (span, change) = match edit {
                 Edit::Clear(span) => (span, clear(region, region, span)),
                 Edit::Put(spot, version, actor) => {
-                    let place = Place { region, spot };
-                    let put = Change::Put {
-                        place,
-                        version,
-                        actor,
-                    };
-                    (Span::only(spot), put)
+                    (Span::only(spot), Change::put(place(region, spot), version, actor))
                 }
             };
             if !planted!("old-region-stays") {
@@ -284,11 +267,8 @@ impl Round {
 
 /// Clears from the first spot of a span in one region to its last spot in another.
 fn clear<A>(from: RegionId, to: RegionId, span: Span) -> Change<A> {
-    let place = |region, spot| Place { region, spot };
-    Change::Clear {
-        first: place(from, span.first),
-        last: place(to, span.last),
-    }
+    let (first, last) = (place(from, span.first), place(to, span.last));
+    Change::Clear { first, last }
 }
 
 fn clear_all_but<A>(regions: &BTreeSet<RegionId>) -> Vec<Change<A>> {

@@ -25,13 +25,8 @@ pub enum Event {
     Wrote(Spot),
     /// The record of an actor was deleted. Its namespace is unknown.
     Deleted(Spot),
-    /// The slots from `first` on have left. Their new shard begins with this epoch.
-    Gave {
-        /// The first slot of the new shard.
-        first: u16,
-        /// The epoch.
-        epoch: u64,
-    },
+    /// The slots from this one on have left. Their new shard begins with this epoch.
+    Gave(u16, u64),
     /// The first record of a new shard, with its epoch.
     Began(u64),
 }
@@ -78,9 +73,6 @@ pub trait Source {
 }
 
 /// Does the task of a request. `None` if it needs slots that the shard does not have.
-///
-/// # Errors
-/// Those of the source.
 pub fn step<S: Source>(source: &mut S, request: &Request) -> io::Result<Option<Answer<S::Actor>>> {
     let needs_slots = matches!(request.task, Task::Step | Task::Read(_));
     let lacks_slots = |source: &S| -> io::Result<bool> {
@@ -285,7 +277,7 @@ impl<S: Source> Step<'_, S> {
                             continue;
                         }
                         _ if at.awaits.is_some() => continue,
-                        Event::Gave { first, epoch } if first <= slots.start => {
+                        Event::Gave(first, epoch) if first <= slots.start => {
                             let next = Position {
                                 log: first,
                                 after: 0,
@@ -294,7 +286,7 @@ impl<S: Source> Step<'_, S> {
                             };
                             return Ok(End::Split(at, next));
                         }
-                        Event::Gave { .. } => continue,
+                        Event::Gave(..) => continue,
                         Event::Wrote(spot) => Span::only(spot),
                         Event::Deleted(spot) => Span::around(spot),
                     };

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
+use super::place::place;
 use super::*;
 use crate::find::Query;
 use crate::{ActorId, ClusterId, RegionId, Slot};
@@ -177,7 +178,7 @@ impl World {
         let epoch = u64::from(self.number) + 1;
         let deleted = given.keys().map(|spot| Event::Deleted(*spot)).collect();
         old.log
-            .push((epoch as u32, vec![Event::Gave { first, epoch }], old.actors()));
+            .push((epoch as u32, vec![Event::Gave(first, epoch)], old.actors()));
         old.log.push((epoch as u32, deleted, kept));
         old.safe = old.log.len() - 1;
         self.add_shard(region, first..end, given);
@@ -216,8 +217,7 @@ impl World {
         for shard in &self.shards {
             for (spot, version) in shard.actors() {
                 if !is_foreign(spot) && !version.is_multiple_of(5) {
-                    let region = shard.region;
-                    rows.insert(Place { region, spot }, version);
+                    rows.insert(place(shard.region, spot), version);
                 }
             }
         }
@@ -263,9 +263,10 @@ impl World {
                     rows.insert(place, version);
                 }
                 Change::Clear { first, last } => {
-                    let near = [first.spot.0, last.spot.0, last.spot.0.saturating_add(1)];
+                    let [from, to] = [&first, &last].map(|end| u128::from_str_radix(&end[4..], 16).unwrap());
+                    let near = [from, to, to.saturating_add(1)];
                     assert!(!near.into_iter().any(|at| is_foreign(Spot(at))), "a foreign id");
-                    rows.retain(|place, _| !(first..=last).contains(place));
+                    rows.retain(|place, _| !(&first..=&last).contains(&place));
                 }
             }
         }

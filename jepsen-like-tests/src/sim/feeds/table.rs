@@ -108,7 +108,9 @@ impl Table {
         let mut facts = facts.lock();
         for change in page.changes {
             match change {
-                Change::Clear { first, last } => self.rows.retain(|place, _| !(first..=last).contains(place)),
+                Change::Clear { first, last } => {
+                    self.rows.retain(|place, _| !(&first..=&last).contains(&place))
+                }
                 Change::Put { place, actor, .. } => {
                     let count = actor.fields.get("count").and_then(serde_json::Value::as_i64);
                     let is_wanted =

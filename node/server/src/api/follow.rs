@@ -15,14 +15,13 @@ use super::{NodeBackend, find, invalid};
 /// Requests that a node follows at once. They wait for long, so they take no permits from calls.
 pub(crate) const FEEDS_MAX: usize = 256;
 
-pub(super) async fn page(
-    node: &NodeBackend,
-    request: &RouteRequest,
-) -> Result<FeedPage<Found<Value>>, ActorError> {
+type Page = FeedPage<Found<Value>>;
+
+pub(super) async fn page(node: &NodeBackend, request: &RouteRequest) -> Result<Page, ActorError> {
     next(node, request).await.map_err(CallError::into_actor_error)
 }
 
-async fn next(node: &NodeBackend, request: &RouteRequest) -> Result<FeedPage<Found<Value>>, CallError> {
+async fn next(node: &NodeBackend, request: &RouteRequest) -> Result<Page, CallError> {
     let (namespace, waits) = (request.namespace()?, request.parameter::<bool>("wait")?);
     let mut body: Map<String, Value> = request.json()?;
     let cursor: Option<String> = serde_json::from_value(body.remove("cursor").unwrap_or_default())

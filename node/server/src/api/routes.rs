@@ -15,7 +15,10 @@ use super::{
 /// A row whose handler is an `async fn(&NodeBackend, &RouteRequest) -> Result<impl Serialize, ActorError>`.
 macro_rules! row {
     ($name:literal, $handler:path) => {
-        Route::of_backend::<NodeBackend, _>($name, |node, request| Box::pin($handler(node, request)))
+        row!(of_backend, $name, $handler)
+    };
+    ($kind:ident, $name:literal, $handler:path) => {
+        Route::$kind::<NodeBackend, _>($name, |node, request| Box::pin($handler(node, request)))
     };
 }
 
@@ -26,31 +29,14 @@ pub(super) fn rows() -> Vec<Route> {
         })
     };
     vec![
-        Route::reading_namespace::<NodeBackend, _>("POST /actors/find", |node, request| {
-            Box::pin(find::page(node, request))
-        })
-        .parameters(&["namespace", "cursor"]),
-        Route::reading_any_namespace::<NodeBackend, _>("POST /actors/follow", |node, request| {
-            Box::pin(follow::page(node, request))
-        })
-        .parameters(&["namespace", "wait"])
-        .without_permit(),
-        Route::reading_namespace::<NodeBackend, _>("GET /views", |node, request| {
-            Box::pin(views::list(node, request))
-        })
-        .parameters(&["namespace"]),
-        Route::reading_namespace::<NodeBackend, _>("POST /views/query", |node, request| {
-            Box::pin(views::query(node, request))
-        })
-        .parameters(&["namespace"]),
-        Route::changing_namespace::<NodeBackend, _>("PUT /views/{view}", |node, request| {
-            Box::pin(views::create(node, request))
-        })
-        .parameters(&["namespace"]),
-        Route::changing_namespace::<NodeBackend, _>("DELETE /views/{view}", |node, request| {
-            Box::pin(views::remove(node, request))
-        })
-        .parameters(&["namespace"]),
+        row!(reading_namespace, "POST /actors/find", find::page).parameters(&["namespace", "cursor"]),
+        row!(reading_any_namespace, "POST /actors/follow", follow::page)
+            .parameters(&["namespace", "wait"])
+            .without_permit(),
+        row!(reading_namespace, "GET /views", views::list).parameters(&["namespace"]),
+        row!(reading_namespace, "POST /views/query", views::query).parameters(&["namespace"]),
+        row!(changing_namespace, "PUT /views/{view}", views::create).parameters(&["namespace"]),
+        row!(changing_namespace, "DELETE /views/{view}", views::remove).parameters(&["namespace"]),
         Route::for_runner::<NodeBackend, _>("GET /runners/admission", |node, request| {
             Box::pin(admission::show(node, request))
         })

@@ -46,7 +46,7 @@ impl Table {
             for change in page.changes {
                 match change {
                     Change::Clear { first, last } => {
-                        self.rows.retain(|place, _| !(first..=last).contains(place))
+                        self.rows.retain(|place, _| !(&first..=&last).contains(&place))
                     }
                     Change::Put { place, actor, .. } => {
                         keys.push(actor.key.to_string());

@@ -26,10 +26,12 @@ impl Batch {
                     version,
                     actor,
                 } => {
-                    batch.rows.insert(place, row(place, version, actor, query));
+                    batch
+                        .rows
+                        .insert(place.clone(), row(&place, version, actor, query));
                 }
                 Change::Clear { first, last } => {
-                    batch.rows.retain(|place, _| !(first..=last).contains(place));
+                    batch.rows.retain(|place, _| !(&first..=&last).contains(&place));
                     batch.cleared.push((first, last));
                 }
             }
@@ -48,7 +50,7 @@ fn has_nul(value: &Value) -> bool {
 }
 
 /// `jsonb` takes each number of a feed, which has NaN and the infinities as text.
-fn row(place: Place, version: u64, mut actor: Found<Value>, query: &Query) -> Value {
+fn row(place: &str, version: u64, mut actor: Found<Value>, query: &Query) -> Value {
     let data = if query.sql.is_some() {
         json!({ "fields": actor.fields, "rows": actor.rows })
     } else if query.fields == ["."] {
@@ -77,7 +79,7 @@ mod tests {
     use super::*;
 
     fn place(number: u8) -> Place {
-        serde_json::from_value(json!(format!("{number:036x}"))).unwrap()
+        format!("{number:036x}")
     }
 
     fn actor(mut members: Value) -> Found<Value> {
@@ -100,14 +102,14 @@ mod tests {
             json!({ "key": "a", "too_large": ["a"] }),
             json!({ "key": "a", "error": "no such table: \0" }),
         ] {
-            let row = row(place(0), 1, actor(members), &query);
+            let row = row(&place(0), 1, actor(members), &query);
             assert!(
                 !has_nul(&row) && row["data"].is_null() && row["error"].is_string(),
                 "{row}"
             );
         }
         let escaped = actor(json!({ "key": "a", "fields": { "a": "\\u0000" } }));
-        assert!(row(place(0), 1, escaped, &query)["error"].is_null());
+        assert!(row(&place(0), 1, escaped, &query)["error"].is_null());
     }
 
     proptest! {
@@ -124,13 +126,13 @@ mod tests {
                     in_order.retain(|place, _| *place < first || *place > last);
                     changes.push(Change::Clear { first, last });
                 } else {
-                    in_order.insert(first, json!(version));
+                    in_order.insert(first.clone(), json!(version));
                     changes.push(Change::Put { place: first, version, actor: actor(json!({ "key": "a" })) });
                 }
             }
             let batch = Batch::of(changes, &Query::default());
             at_once.retain(|place, _| batch.cleared.iter().all(|(first, last)| place < first || place > last));
-            at_once.extend(batch.rows.iter().map(|(place, row)| (*place, row["version"].clone())));
+            at_once.extend(batch.rows.iter().map(|(place, row)| (place.clone(), row["version"].clone())));
             prop_assert_eq!(at_once, in_order);
         }
     }

@@ -101,14 +101,14 @@ fn rows_of(plan: &Plan, actor: Found<Value>) -> Result<Vec<Vec<Argument>>, Strin
 
 fn edit_of(plan: &Plan, change: Change<Found<Value>>) -> Edit {
     match change {
-        Change::Clear { first, last } => Edit::Clear(first.to_string(), last.to_string()),
+        Change::Clear { first, last } => Edit::Clear(first, last),
         Change::Put {
             place,
             version,
             actor,
         } => Edit::Put {
             actor: [
-                Argument::Text(place.to_string()),
+                Argument::Text(place),
                 Argument::Text(actor.actor_id.to_string()),
                 Argument::Text(actor.key.clone()),
                 Argument::Integer(version as i64),
