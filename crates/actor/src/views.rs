@@ -10,20 +10,18 @@ use std::time::Duration;
 use ciborium::Value;
 use clinch_types::find::{Query, invalid};
 use clinch_types::view::{BUILDING, Definition, Select, ViewStatus};
-use clinch_types::{Target, code, group, hosted};
+use clinch_types::{ActorError, Target, code, group, hosted};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
 use crate::database::{arguments, read_row};
 use crate::{Any, BoxFuture, Ctx, Error, RawHandle, Result};
 
-/// An action of the built-in actor.
-pub const CREATE: &str = "@create";
-/// An action of the built-in actor.
-pub const REMOVE: &str = "@remove";
-/// An action of the built-in actor.
+/// The action of the built-in actor that gives a name a definition, or none. It says whether that is a change.
+pub const DEFINE: &str = "@define";
+/// The one that returns the status of each view.
 pub const LIST: &str = "@list";
-/// An action of the built-in actor.
+/// The one that answers a [`Select`].
 pub const SELECT: &str = "@select";
 /// Why a cluster refuses views before it has the newest layout.
 pub const OLD_LAYOUT: &str = "views need data layout 10: upgrade all nodes, and then wait for `cluster.raise-layout-after-s`, or lower it";
@@ -39,25 +37,14 @@ pub fn pack(message: &impl Serialize) -> Vec<u8> {
 }
 
 /// The message in such bytes.
-///
-/// # Errors
-/// When it is no `T`.
 pub fn unpack<T: DeserializeOwned>(Any(bytes): Any) -> Result<T> {
     let bytes = bytes.into_bytes().unwrap_or_default();
     ciborium::from_reader(&bytes[..])
         .map_err(|error| invalid(format!("a message about views cannot be read: {error}")).into())
 }
 
-/// The answer to a [`Select`].
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Selection {
-    /// The names of the columns, all different.
-    pub columns: Vec<String>,
-    /// The values of each row.
-    pub rows: Vec<Vec<Value>>,
-    /// The actors that its views lack, because they cannot be read.
-    pub unreadable: u64,
-}
+/// The rows as SQLite has them.
+pub type Selection = clinch_types::view::Selection<Vec<Value>>;
 
 /// A search from which a view can be made: a `Find`.
 pub trait ViewSource {
@@ -78,10 +65,10 @@ impl<A> Ctx<A> {
 }
 
 fn no_view(what: &str) -> Error {
-    let message = format!(
+    let text = format!(
         "the namespace has no {what}: `clinch views ls` lists them, and `clinch views create` adds one"
     );
-    Error::new(group::VIEW, code::NOT_FOUND, message)
+    Error::new(group::VIEW, code::NOT_FOUND, text)
 }
 
 impl Views {
@@ -91,16 +78,12 @@ impl Views {
         Self(actor)
     }
 
-    /// `None` if the namespace has never had a view.
-    async fn ask<T: DeserializeOwned>(&self, action: &str, request: Vec<u8>) -> Result<Option<T>> {
-        let actor = match action {
-            CREATE => self.0.clone(),
-            _ => self.0.clone().existing(),
-        };
+    async fn ask<T: DeserializeOwned>(actor: RawHandle, action: &str, request: Vec<u8>) -> Result<Option<T>> {
         let call = actor.action::<Any>(action, (Any(Value::Bytes(request)),));
         match call.timeout(CALL_MAX).await {
             Ok(answer) => unpack(answer).map(Some),
-            Err(error) if error.is(group::ACTOR, code::NOT_FOUND) && action != CREATE => Ok(None),
+            // The namespace has never had a view.
+            Err(error) if error.is(group::ACTOR, code::NOT_FOUND) => Ok(None),
             // The last release takes the actor for a hosted one.
             Err(error) if error.is(group::ACTOR, code::ACTION_NOT_FOUND) => {
                 Err(Error::new(group::GUARD, code::NOT_SUPPORTED, OLD_LAYOUT))
@@ -140,14 +123,12 @@ impl Views {
     ///
     /// Awaiting it fails with `view.building` while a view is incomplete, and with `actor.unreadable` if a view lacks an actor.
     pub fn query<T: DeserializeOwned>(&self, sql: impl Into<String>, args: impl Serialize) -> ViewQuery<T> {
-        let select = match arguments(&args) {
-            Ok(args) => Ok(Select {
-                sql: sql.into(),
-                args,
-                max_age_ms: None,
-            }),
-            Err(why) => Err(Error::from(invalid(format!("the SQL {why}")))),
-        };
+        let (sql, max_age_ms) = (sql.into(), None);
+        let select = arguments(&args).map(|args| Select {
+            sql,
+            args,
+            max_age_ms,
+        });
         ViewQuery {
             views: self.clone(),
             select,
@@ -157,11 +138,9 @@ impl Views {
     }
 
     /// All views, by name.
-    ///
-    /// # Errors
-    /// Any error of a call.
     pub async fn list(&self) -> Result<Vec<ViewStatus>> {
-        Ok(self.ask(LIST, Vec::new()).await?.unwrap_or_default())
+        let views = Self::ask(self.0.clone().existing(), LIST, Vec::new()).await?;
+        Ok(views.unwrap_or_default())
     }
 
     /// Deletes a view. The actors stay.
@@ -169,7 +148,7 @@ impl Views {
     /// # Errors
     /// `view.not_found`, or any error of a call.
     pub async fn remove(&self, name: &str) -> Result<()> {
-        match self.ask::<bool>(REMOVE, pack(&name)).await? {
+        match Self::ask::<bool>(self.0.clone().existing(), DEFINE, pack(&(name, ()))).await? {
             Some(true) => Ok(()),
             _ => Err(no_view(&format!("view `{name:.70}`"))),
         }
@@ -179,14 +158,13 @@ impl Views {
     #[doc(hidden)]
     pub async fn define(&self, name: &str, definition: &Definition) -> Result<bool> {
         definition.plan(name)?;
-        let is_new = self.ask::<bool>(CREATE, pack(&(name, definition))).await?;
-        Ok(is_new.unwrap_or_default())
+        let is_new = Self::ask::<bool>(self.0.clone(), DEFINE, pack(&(name, definition))).await?;
+        is_new.ok_or_else(|| no_view("views"))
     }
 
-    /// The rows as SQLite has them.
     #[doc(hidden)]
     pub async fn select(&self, select: &Select) -> Result<Selection> {
-        let answer = self.ask::<Selection>(SELECT, pack(select)).await?;
+        let answer = Self::ask::<Selection>(self.0.clone().existing(), SELECT, pack(select)).await?;
         answer.ok_or_else(|| no_view("views"))
     }
 }
@@ -242,7 +220,7 @@ impl IntoFuture for CreateView {
 #[must_use = "a query runs when it is awaited"]
 pub struct ViewQuery<T> {
     views: Views,
-    select: Result<Select>,
+    select: std::result::Result<Select, ActorError>,
     skips_unreadable: bool,
     row: PhantomData<fn() -> T>,
 }

@@ -104,9 +104,7 @@ impl Find {
         self.query.sql = Some(sql.into());
         match clinch_actor::database::arguments(&args) {
             Ok(args) => self.query.args = args,
-            Err(why) => {
-                self.mistake.get_or_insert(invalid(format!("the SQL {why}")));
-            }
+            Err(error) => self.mistake = self.mistake.or(Some(error)),
         }
         self
     }

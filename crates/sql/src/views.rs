@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ciborium::Value;
+use clinch_types::feed::Change;
 use clinch_types::find::Argument;
-use clinch_types::view::{Edit, Plan, SEARCH, Select};
+use clinch_types::view::{Edit, Plan, SEARCH, Select, Selection};
 use clinch_types::{ActorError, code};
 use parking_lot::Mutex;
 use rusqlite::config::DbConfig;
@@ -31,23 +32,13 @@ const SETTINGS: &str = "PRAGMA auto_vacuum = FULL; PRAGMA journal_mode = WAL; PR
     CREATE TABLE IF NOT EXISTS _views (name TEXT PRIMARY KEY, definition TEXT, cursor TEXT); \
     CREATE TABLE IF NOT EXISTS _unreadable (view TEXT, place TEXT, id TEXT, key TEXT, error TEXT, PRIMARY KEY (view, place))";
 
-type Selected = (Vec<String>, Vec<Vec<Value>>, u64);
-
-/// An open file.
+/// An open file. Its methods fail when it is damaged or full.
 pub struct ViewFile {
     path: PathBuf,
     /// Those that are idle. They close before the writer, which then deletes the WAL.
     readers: Mutex<Vec<Connection>>,
     writer: Mutex<Connection>,
     is_damaged: AtomicBool,
-}
-
-fn is_damage(error: &rusqlite::Error) -> bool {
-    use ErrorCode::{CannotOpen, DatabaseCorrupt, NotADatabase, SystemIoFailure};
-    matches!(
-        error.sqlite_error_code(),
-        Some(DatabaseCorrupt | NotADatabase | SystemIoFailure | CannotOpen)
-    )
 }
 
 fn shown(error: Error) -> ActorError {
@@ -103,7 +94,7 @@ fn schema(plan: &Plan) -> String {
     for (number, columns) in plan.indexes.iter().enumerate() {
         all.push(format!(
             "CREATE INDEX \"{view} {number}\" ON \"{view}\" ({})",
-            list(columns, "#")
+            list(&[&columns[..], &["place".to_owned()]].concat(), "#")
         ));
     }
     if !plan.search.is_empty() {
@@ -139,18 +130,24 @@ fn edit(sqlite: &Connection, plan: &Plan, edits: &[Edit]) -> rusqlite::Result<()
         sqlite.prepare_cached("DELETE FROM _unreadable WHERE view = ? AND place BETWEEN ? AND ?")?;
     for edit in edits {
         match edit {
-            Edit::Clear(first, last) => {
+            Change::Clear { first, last } => {
                 forget.execute([view, first, last])?;
                 delete.execute([first, last])?;
             }
-            Edit::Put { actor, rows } => {
-                let [place, id, key, _] = actor.each_ref().map(bound);
+            Change::Put {
+                place,
+                version,
+                actor,
+            } => {
+                let (id, key, rows) = actor;
+                let own = [place, id, key].map(|text| Argument::Text(text.clone()));
+                let version = [Argument::Integer(*version as i64)];
                 forget.execute(params![view, place, place])?;
                 if !has_one_row || rows.is_err() {
                     delete.execute(params![place, place])?;
                 }
                 for row in rows.iter().flatten() {
-                    insert.execute(params_from_iter(actor.iter().chain(row).map(bound)))?;
+                    insert.execute(params_from_iter(own.iter().chain(&version).chain(row).map(bound)))?;
                 }
                 if let Err(error) = rows {
                     let mut note = sqlite.prepare_cached("INSERT INTO _unreadable VALUES (?, ?, ?, ?, ?)")?;
@@ -200,19 +197,14 @@ fn open_reader(path: &Path) -> rusqlite::Result<Connection> {
 
 impl ViewFile {
     /// Opens or creates a file of at most so many bytes, and checks its pages. Without a path, it is in memory.
-    ///
-    /// # Errors
-    /// When it is damaged, or cannot be written.
     pub fn open(path: Option<&Path>, bytes_max: u64) -> Result<Self, ActorError> {
-        static IN_MEMORY: AtomicU64 = AtomicU64::new(0);
+        static OPENED: AtomicU64 = AtomicU64::new(0);
         vfs::register_once();
-        let in_memory = || {
-            format!(
-                "file:/views-{}?vfs=memdb",
-                IN_MEMORY.fetch_add(1, Ordering::Relaxed)
-            )
-        };
-        let path = path.map_or_else(|| in_memory().into(), Path::to_owned);
+        let number = OPENED.fetch_add(1, Ordering::Relaxed);
+        let path = path.map_or_else(
+            || format!("file:/views-{number}?vfs=memdb").into(),
+            Path::to_owned,
+        );
         let file = Self {
             writer: Mutex::new(Connection::open(&path).map_err(|error| shown(error.into()))?),
             path,
@@ -242,9 +234,11 @@ impl ViewFile {
     }
 
     fn failure(&self, error: rusqlite::Error) -> Error {
-        if !is_damage(&error) {
+        use ErrorCode::{CannotOpen, DatabaseCorrupt, NotADatabase, SystemIoFailure};
+        let Some(DatabaseCorrupt | NotADatabase | SystemIoFailure | CannotOpen) = error.sqlite_error_code()
+        else {
             return error.into();
-        }
+        };
         self.give_up();
         Error::Storage(error.to_string())
     }
@@ -254,9 +248,6 @@ impl ViewFile {
     }
 
     /// Deletes the views that are not wanted, by their name and the text of their definition.
-    ///
-    /// # Errors
-    /// When the file is damaged or full.
     pub fn retain(&self, is_wanted: impl Fn(&str, &str) -> bool) -> Result<(), ActorError> {
         self.write(|sqlite| {
             let sqlite = sqlite.transaction()?;
@@ -276,16 +267,12 @@ impl ViewFile {
     }
 
     /// Creates a view unless it exists. Returns its cursor, and the number of its unreadable actors.
-    ///
-    /// # Errors
-    /// As [`ViewFile::retain`].
     pub fn define(&self, plan: &Plan, definition: &str) -> Result<(Option<String>, u64), ActorError> {
         self.write(|sqlite| {
             let (sqlite, view) = (sqlite.transaction()?, plan.view.as_str());
-            let stored = sqlite.query_row("SELECT cursor FROM _views WHERE name = ?", [view], |row| {
-                row.get(0)
-            });
-            let stored: Option<Option<String>> = stored.optional()?;
+            let sql = "SELECT cursor FROM _views WHERE name = ?";
+            let stored: Option<Option<String>> =
+                sqlite.query_row(sql, [view], |row| row.get(0)).optional()?;
             if stored.is_none() {
                 sqlite.execute_batch(&schema(plan))?;
                 sqlite.execute("INSERT INTO _views VALUES (?, ?, NULL)", [view, definition])?;
@@ -296,9 +283,6 @@ impl ViewFile {
     }
 
     /// Stores a page. Returns the number of unreadable actors of its view.
-    ///
-    /// # Errors
-    /// As [`ViewFile::retain`]. Nothing is stored then.
     pub fn apply(&self, plan: &Plan, edits: &[Edit], cursor: &str) -> Result<u64, ActorError> {
         self.write(|sqlite| {
             let (sqlite, view) = (sqlite.transaction()?, plan.view.as_str());
@@ -311,28 +295,23 @@ impl ViewFile {
 
     /// Empties the WAL, which has deleted rows. Returns `false` if a query has prevented that.
     pub fn truncate(&self) -> bool {
-        let is_busy = self.write(|sqlite| {
-            sqlite.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get::<_, bool>(0))
-        });
-        is_busy.is_ok_and(|is_busy| !is_busy)
+        let sql = "PRAGMA wal_checkpoint(TRUNCATE)";
+        self.write(|sqlite| sqlite.query_row(sql, [], |row| row.get::<_, bool>(0))) == Ok(false)
     }
 
-    /// Runs a checked statement until `must_end`. Returns its columns, its rows, and how many actors these views lack at that moment.
-    ///
-    /// # Errors
-    /// Those of the statement and its limits.
+    /// Runs a checked statement until `must_end`, and counts the actors that these views lack at that moment.
     pub fn select(
         &self,
         select: &Select,
         views: &[String],
         must_end: impl FnMut() -> bool + Send + 'static,
-    ) -> Result<Selected, ActorError> {
+    ) -> Result<Selection<Vec<Value>>, ActorError> {
         let failure = |error: rusqlite::Error| self.failure(error);
         let idle = self.readers.lock().pop();
         let sqlite = idle
             .map_or_else(|| open_reader(&self.path), Ok)
             .map_err(|error| shown(failure(error)))?;
-        let result = memory::limited(|| -> Result<Selected, Error> {
+        let result = memory::limited(|| -> Result<Selection<Vec<Value>>, Error> {
             sqlite.progress_handler(1000, Some(must_end)).checked()?;
             let (_moment, mut lacking) = (sqlite.unchecked_transaction()?, 0);
             for view in views {
@@ -354,7 +333,11 @@ impl ViewFile {
             }
             drop(found);
             let columns = statement.column_names().into_iter().map(str::to_owned).collect();
-            Ok((columns, rows, lacking))
+            Ok(Selection {
+                columns,
+                rows,
+                unreadable: lacking,
+            })
         });
         self.readers.lock().push(sqlite);
         result.map_err(shown)

@@ -19,9 +19,11 @@ fn plan() -> Plan {
 }
 
 fn put(place: &str, title: &str) -> Edit {
+    let rows = Ok(vec![vec![Argument::Text(title.to_owned())]]);
     Edit::Put {
-        actor: [place; 4].map(|text| Argument::Text(text.to_owned())),
-        rows: Ok(vec![vec![Argument::Text(title.to_owned())]]),
+        place: place.to_owned(),
+        version: 1,
+        actor: (place.to_owned(), place.to_owned(), rows),
     }
 }
 
@@ -42,7 +44,13 @@ fn no_file_has_a_replaced_or_cleared_text_after_the_truncation() {
     file.apply(&plan, &[put("a", MARKER), put("b", MARKER)], "1")
         .unwrap();
     assert!(file.truncate() && has_marker());
-    let edits = [put("a", "plain"), Edit::Clear("b".to_owned(), "c".to_owned())];
+    let edits = [
+        put("a", "plain"),
+        Edit::Clear {
+            first: "b".to_owned(),
+            last: "c".to_owned(),
+        },
+    ];
     file.apply(&plan, &edits, "2").unwrap();
     assert!(file.truncate() && !has_marker());
     assert_eq!(file.define(&plan, "{}").unwrap(), (Some("2".to_owned()), 0));

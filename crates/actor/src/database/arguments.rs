@@ -1,14 +1,12 @@
 //! Converts Rust values to the arguments of SQL in searches and views, by the rules of `c.sql()`.
 
 use ciborium::Value;
-use clinch_types::find::Argument;
+use clinch_types::ActorError;
+use clinch_types::find::{Argument, invalid};
 use serde::Serialize;
 
 /// A tuple gives several arguments, `()` none, and any other value one.
-///
-/// # Errors
-/// Continues the words "the SQL".
-pub fn arguments(values: &impl Serialize) -> Result<Vec<Argument>, String> {
+pub fn arguments(values: &impl Serialize) -> Result<Vec<Argument>, ActorError> {
     let values = crate::encode(values)
         .ok()
         .and_then(|bytes| ciborium::from_reader::<Value, _>(&bytes[..]).ok());
@@ -17,10 +15,8 @@ pub fn arguments(values: &impl Serialize) -> Result<Vec<Argument>, String> {
         Value::Array(list) => list.into_iter().map(argument).collect(),
         one => argument(one).map(|one| vec![one]),
     });
-    arguments.ok_or_else(|| {
-        "needs a tuple of texts, bytes, booleans, floats, `None` and integers that fit an `i64`: pass other values as text"
-            .to_owned()
-    })
+    let text = "the SQL needs a tuple of texts, bytes, booleans, floats, `None` and integers that fit an `i64`: pass other values as text";
+    arguments.ok_or_else(|| invalid(text.to_owned()))
 }
 
 fn argument(value: Value) -> Option<Argument> {

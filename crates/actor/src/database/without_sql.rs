@@ -2,36 +2,28 @@
 
 use std::path::Path;
 
-use ciborium::Value;
 use clinch_types::ActorError;
 use clinch_types::find::Query;
 use clinch_types::view::{Edit, Plan, Select};
 
 use crate::Error;
 use crate::stored::{Selected, StoredPages, Surroundings};
+use crate::views::Selection;
 
 fn missing() -> ActorError {
     let message = "this node cannot run SQL: build Clinch with the feature `sql`";
     ActorError::new("sql", "unavailable", message)
 }
 
-/// Refuses the SQL of a query.
-///
-/// # Errors
-/// Always.
+/// Refuses each query, and so each view.
 pub fn check_sql(_: &Query) -> Result<(), ActorError> {
     Err(missing())
 }
 
 /// Refuses the SQL of a query.
-///
-/// # Errors
-/// Always.
 pub fn select(_: &Query, _: StoredPages, _: Surroundings) -> Result<Selected, Error> {
     Err(missing().into())
 }
-
-type Selection = (Vec<String>, Vec<Vec<Value>>, u64);
 
 /// A file of views, which cannot be opened.
 pub struct ViewFile(());

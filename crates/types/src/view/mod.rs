@@ -10,6 +10,7 @@ mod tests;
 use serde::{Deserialize, Serialize};
 
 pub use self::plan::{Definition, Plan};
+use crate::feed::Change;
 use crate::find::{Argument, invalid, sql};
 use crate::{ActorError, NodeId};
 
@@ -42,10 +43,7 @@ impl Select {
         }
     }
 
-    /// Those of the views that it may read. A column or a text with the name of a view counts, too.
-    ///
-    /// # Errors
-    /// When it is not one `SELECT` that takes its arguments.
+    /// Checks it, and returns those of the views that it may read. A column or a text with the name of a view counts, too.
     pub fn reads<'a>(&self, views: impl Iterator<Item = &'a String>) -> Result<Vec<String>, ActorError> {
         sql::check(&self.sql, &self.args, false).map_err(|why| invalid(format!("the SQL {why}")))?;
         let text = self.sql.to_ascii_lowercase();
@@ -87,16 +85,16 @@ pub struct ViewStatus {
     pub definition: Option<Definition>,
 }
 
-/// A change of the table of a view.
-#[derive(Debug)]
-pub enum Edit {
-    /// Deletes the rows in these two places, and between them.
-    Clear(String, String),
-    /// Replaces the rows in a place.
-    Put {
-        /// The values of the columns `place`, `id`, `key` and `version`.
-        actor: [Argument; 4],
-        /// The values of the other columns, or why the actor is unreadable.
-        rows: Result<Vec<Vec<Argument>>, String>,
-    },
+/// The answer to a [`Select`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Selection<Row> {
+    /// The names of the columns.
+    pub columns: Vec<String>,
+    /// Each is a list of values. Over HTTP it is a map by the names of the columns.
+    pub rows: Vec<Row>,
+    /// The actors that its views lack, because they cannot be read.
+    pub unreadable: u64,
 }
+
+/// A change of the table of a view. An actor is its id, its key, and its rows or why it is unreadable.
+pub type Edit = Change<(String, String, Result<Vec<Vec<Argument>>, String>)>;

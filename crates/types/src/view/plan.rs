@@ -28,22 +28,18 @@ const AFTER_COLUMNS: [&str; 11] = [
     ";",
 ];
 
-/// A search, and the indexes of its table.
+/// A search, and the indexes of its table. It has the columns of its SQL, and a row for each row of that.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[expect(missing_docs, reason = "the other fields are those of a `Query`")]
 pub struct Definition {
-    /// The actor type.
     pub name: String,
-    /// As in a [`Query`].
     pub key_prefix: String,
-    /// As in a [`Query`].
     #[serde(rename = "where")]
     pub conditions: Vec<String>,
     /// A column for each: a path, or `COLUMN=PATH`.
     pub fields: Vec<String>,
-    /// As in a [`Query`]. The view has its columns, and a row for each of its rows.
     pub sql: Option<String>,
-    /// As in a [`Query`].
     pub args: Vec<Argument>,
     /// The columns of each index.
     pub indexes: Vec<Vec<String>>,
@@ -60,7 +56,7 @@ pub struct Plan {
     pub query: Query,
     /// One for each field of the query, and then those of its SQL.
     pub columns: Vec<String>,
-    /// The columns of each index. The last one is `place`.
+    /// The columns of each index, before `place`.
     pub indexes: Vec<Vec<String>>,
     /// The columns for full-text search.
     pub search: Vec<String>,
@@ -101,15 +97,12 @@ fn columns_of(statement: &str) -> Result<Vec<String>, ActorError> {
     let list = outer.skip_while(|word| !is_among(&["select"], word)).skip(1);
     let list = list.skip_while(|word| is_among(&["distinct", "all"], word));
     let list = Vec::from_iter(list.take_while(|word| !is_among(&AFTER_COLUMNS, word)));
-    let name = |item: &[&str]| {
-        match item {
+    let nameless = "each column of the SQL needs a name: list the columns in place of `*`, and write `sum(cents) AS total`";
+    let name = |item: &[&str]| match item {
         [name] | [_, ".", name] | [.., "as" | "AS" | "As" | "aS", name] if is_name(unquoted(name)) => {
             Ok(unquoted(name).to_owned())
         }
-        _ => Err(invalid(
-            "each column of the SQL needs a name: list the columns in place of `*`, and write `sum(cents) AS total`".to_owned(),
-        )),
-    }
+        _ => Err(invalid(nameless.to_owned())),
     };
     list.split(|word| *word == ",").map(name).collect()
 }
@@ -124,10 +117,7 @@ impl Definition {
         shown(self) == shown(other)
     }
 
-    /// Checks the definition of the view with this name.
-    ///
-    /// # Errors
-    /// `validation.invalid_input`, which names the wrong part.
+    /// Checks the definition of the view with this name. The error names the wrong part.
     pub fn plan(&self, view: &str) -> Result<Plan, ActorError> {
         let is_taken = view == "query" || view.starts_with("sqlite_") || view.contains(SEARCH);
         if !is_name(view) || view != view.to_ascii_lowercase() || is_taken {
@@ -137,9 +127,7 @@ impl Definition {
             )));
         }
         if self.name.is_empty() {
-            return Err(invalid(
-                "a view needs an actor type: give it as `name`".to_owned(),
-            ));
+            return Err(invalid("a view needs an actor type: give it as `name`".into()));
         }
         let (mut columns, paths): (Vec<String>, Vec<&str>) =
             self.fields.iter().map(|field| column_of(field)).unzip();
@@ -158,13 +146,11 @@ impl Definition {
             columns.extend(columns_of(statement)?);
         }
         self.check_columns(view, &columns)?;
-        let in_order =
-            |index: &Vec<String>| Vec::from_iter(index.iter().cloned().chain(["place".to_owned()]));
         Ok(Plan {
             view: view.to_owned(),
             query,
             columns,
-            indexes: self.indexes.iter().map(in_order).collect(),
+            indexes: self.indexes.clone(),
             search: self.search.clone(),
         })
     }
@@ -197,16 +183,12 @@ impl Definition {
             }
         }
         // FTS5 has columns with these names.
-        let search = format!("{view}{SEARCH}");
-        match self
-            .search
-            .iter()
-            .find(|column| is_among(&["rank", search.as_str()], column))
-        {
-            Some(column) => Err(invalid(format!(
-                "a column named `{column}` cannot be searched: give it another name"
-            ))),
-            None => Ok(()),
-        }
+        let taken = ["rank".to_owned(), format!("{view}{SEARCH}")];
+        let Some(column) = self.search.iter().find(|column| is_among(&taken, column)) else {
+            return Ok(());
+        };
+        Err(invalid(format!(
+            "a column named `{column}` cannot be searched: rename it"
+        )))
     }
 }

@@ -24,9 +24,6 @@ const READ_MAX: usize = 16 << 20;
 const STEPS_MAX: u32 = 10_000;
 
 /// Prepares the SQL of a query without a database, so that a mistake fails the search, and not each actor.
-///
-/// # Errors
-/// `validation.invalid_input`, with the reason of SQLite.
 pub fn check_sql(query: &Query) -> Result<(), ActorError> {
     let no_pages = StoredPages {
         count: 0,
@@ -40,14 +37,12 @@ pub fn check_sql(query: &Query) -> Result<(), ActorError> {
     match run(query, &Limited::new(no_pages, no_time)) {
         Ok(_) | Err(SqlError::Stopped) => Ok(()),
         Err(SqlError::Failed(text)) if text.starts_with("no such table") => Ok(()),
+        Err(_) if query.sql.is_none() => Ok(()),
         Err(error) => Err(invalid(format!("the SQL cannot run: {error}"))),
     }
 }
 
 /// The rows of the SQL of a query in one database. Only the first one if the query counts.
-///
-/// # Errors
-/// When the statement does not fit this database, or exceeds a limit.
 pub fn select(query: &Query, pages: StoredPages, around: Surroundings) -> Result<Selected, Error> {
     let limited = Limited::new(pages, around);
     run(query, &limited).map_err(|error| {

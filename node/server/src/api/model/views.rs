@@ -1,8 +1,7 @@
 //! The answers of the routes below `/views`.
 
-use clinch_types::view::ViewStatus;
+use clinch_types::view::{Selection, ViewStatus};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 /// The answer of `GET /views`.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -12,12 +11,4 @@ pub struct ViewList {
 }
 
 /// The answer of `POST /views/query`.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ViewRows {
-    pub columns: Vec<String>,
-    /// Each is a map by the names of the columns.
-    pub rows: Vec<Value>,
-    /// The actors that the views of the query lack.
-    pub unreadable: u64,
-}
+pub type ViewRows = Selection<serde_json::Value>;

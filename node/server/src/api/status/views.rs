@@ -12,7 +12,6 @@ use crate::telemetry::scrape;
 
 /// The lag from which a view gets a note.
 const LAG_MS_MAX: u64 = 30_000;
-/// Most notes.
 const NOTES_MAX: usize = 4;
 
 /// Asks all nodes, and keeps the answers for the next status.
@@ -36,12 +35,9 @@ fn lag_ms(views: &[ViewStatus]) -> u64 {
 /// The metrics of the views of one node.
 pub(super) fn gauges(views: &[ViewStatus]) -> String {
     let unreadable: u64 = views.iter().map(|view| view.unreadable).sum();
-    [
-        scrape::gauge(scrape::VIEW_LAG, (lag_ms(views) / 1000) as usize),
-        scrape::gauge(scrape::VIEW_UNREADABLE, unreadable as usize),
-        scrape::gauge(scrape::VIEW_BYTES, bytes(views) as usize),
-    ]
-    .concat()
+    scrape::gauge(scrape::VIEW_LAG, (lag_ms(views) / 1000) as usize)
+        + &scrape::gauge(scrape::VIEW_UNREADABLE, unreadable as usize)
+        + &scrape::gauge(scrape::VIEW_BYTES, bytes(views) as usize)
 }
 
 /// A line about all views, if there are any.
@@ -49,12 +45,8 @@ pub fn sum_of_views(cluster: &ClusterStatus) -> Option<String> {
     let views = &cluster.views;
     let count = BTreeMap::from_iter(views.iter().map(|view| ((&view.namespace, &view.name), view))).len();
     let (mib, lag) = (bytes(views).div_ceil(1 << 20), lag_ms(views).div_ceil(1000));
-    (count > 0).then(|| {
-        format!(
-            "{}: {mib} MiB on all nodes, at most {lag} s behind",
-            counted(count, "view")
-        )
-    })
+    let named = counted(count, "view");
+    (count > 0).then(|| format!("{named}: {mib} MiB on all nodes, at most {lag} s behind"))
 }
 
 fn note(view: &ViewStatus) -> Option<Note> {

@@ -6,7 +6,7 @@
 use std::sync::{Arc, Weak};
 
 use ciborium::Value;
-use clinch_actor::views::{CREATE, LIST, OLD_LAYOUT, REMOVE, SELECT, pack, unpack};
+use clinch_actor::views::{DEFINE, LIST, OLD_LAYOUT, SELECT, pack, unpack};
 use clinch_actor::{Actor, Any, Args, Ctx, Error, RawHandle, Result, Spec, reply};
 use clinch_types::find::invalid;
 use clinch_types::view::{Definition, Select};
@@ -44,19 +44,20 @@ impl Catalogue {
         }
     }
 
-    fn create(&mut self, c: &Ctx<Self>, mut args: Args) -> Result<Vec<u8>> {
-        let (name, definition): (String, Definition) = unpack(args.take("request")?)?;
-        let query = definition.plan(&name)?.query;
-        if !cfg!(feature = "sql") {
-            let message = "this node cannot keep views: build Clinch with the feature `sql`";
-            return Err(Error::new("sql", "unavailable", message));
-        }
-        if query.sql.is_some() {
-            clinch_actor::database::check_sql(&query)?;
-        }
+    fn define(&mut self, c: &Ctx<Self>, mut args: Args) -> Result<Vec<u8>> {
+        let is_changed = match unpack::<(String, Option<Definition>)>(args.take("request")?)? {
+            (name, Some(definition)) => self.add(name, &definition)?,
+            (name, None) => self.views.remove(&name).is_some(),
+        };
+        node_of(c)?.keep(c.namespace(), Some(&self.views));
+        answer(&is_changed)
+    }
+
+    fn add(&mut self, name: String, definition: &Definition) -> Result<bool> {
+        clinch_actor::database::check_sql(&definition.plan(&name)?.query)?;
         if let Some(stored) = self.views.get(&name) {
-            if serde_json::from_str::<Definition>(stored).is_ok_and(|stored| stored.is_same(&definition)) {
-                return answer(&false);
+            if serde_json::from_str::<Definition>(stored).is_ok_and(|stored| stored.is_same(definition)) {
+                return Ok(false);
             }
             let message = format!(
                 "view `{name}` has another definition: choose a new name, or run `clinch views rm {name}` first"
@@ -68,17 +69,8 @@ impl Catalogue {
                 format!("a namespace has at most {VIEWS_MAX} views: remove one with `clinch views rm`");
             return Err(invalid(message).into());
         }
-        let text = serde_json::to_string(&definition).map_err(Error::internal)?;
-        self.views.insert(name, text);
-        node_of(c)?.keep(c.namespace(), Some(&self.views));
-        answer(&true)
-    }
-
-    fn remove(&mut self, c: &Ctx<Self>, mut args: Args) -> Result<Vec<u8>> {
-        let name: String = unpack(args.take("request")?)?;
-        let has_existed = self.views.remove(&name).is_some();
-        node_of(c)?.keep(c.namespace(), Some(&self.views));
-        answer(&has_existed)
+        let text = serde_json::to_string(definition).map_err(Error::internal)?;
+        Ok(self.views.insert(name, text).is_none())
     }
 
     fn list(&self, c: &Ctx<Self>) -> Result<Vec<u8>> {
@@ -110,12 +102,8 @@ impl Actor for Catalogue {
 
     fn spec() -> Spec<Self> {
         Spec::<Self>::with_create(|c, _| Box::pin(async move { Self::new(&c) }))
-            .exclusive(CREATE, |this, c, args| {
-                Box::pin(async move { this.create(&c, args) })
-            })
-            .internal()
-            .exclusive(REMOVE, |this, c, args| {
-                Box::pin(async move { this.remove(&c, args) })
+            .exclusive(DEFINE, |this, c, args| {
+                Box::pin(async move { this.define(&c, args) })
             })
             .internal()
             .shared(READ, |this, _, _| Box::pin(async move { answer(&this.views) }))

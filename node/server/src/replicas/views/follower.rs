@@ -11,7 +11,7 @@ use clinch_actor::database::ViewFile;
 use clinch_client::Feed;
 use clinch_types::feed::{Change, Cursor};
 use clinch_types::find::{Argument, BLOB_MARKER, Found, invalid};
-use clinch_types::view::{Definition, Edit, Plan};
+use clinch_types::view::{Definition, Plan};
 use clinch_types::{ActorError, CallError, planted};
 use serde_json::Value;
 use tokio::sync::Notify;
@@ -71,9 +71,9 @@ fn cell(value: &Value) -> Argument {
 }
 
 /// The rows of an actor in a view, or why it has none.
-fn rows_of(plan: &Plan, actor: Found<Value>) -> Result<Vec<Vec<Argument>>, String> {
-    if let Some(error) = actor.error {
-        return Err(error);
+fn rows_of(plan: &Plan, actor: &Found<Value>) -> Result<Vec<Vec<Argument>>, String> {
+    if let Some(error) = &actor.error {
+        return Err(error.clone());
     }
     if let Some(path) = actor.too_large.first() {
         return Err(format!(
@@ -99,25 +99,6 @@ fn rows_of(plan: &Plan, actor: Found<Value>) -> Result<Vec<Vec<Argument>>, Strin
     Ok(actor.rows.iter().map(row).collect())
 }
 
-fn edit_of(plan: &Plan, change: Change<Found<Value>>) -> Edit {
-    match change {
-        Change::Clear { first, last } => Edit::Clear(first, last),
-        Change::Put {
-            place,
-            version,
-            actor,
-        } => Edit::Put {
-            actor: [
-                Argument::Text(place),
-                Argument::Text(actor.actor_id.to_string()),
-                Argument::Text(actor.key.clone()),
-                Argument::Integer(version as i64),
-            ],
-            rows: rows_of(plan, actor),
-        },
-    }
-}
-
 pub(super) struct Follower {
     pub(super) node: Arc<NodeViews>,
     pub(super) keeper: Arc<Keeper>,
@@ -138,17 +119,18 @@ impl Follower {
     pub(super) async fn run(self, definition: String, stop: CancellationToken) {
         while !stop.is_cancelled() {
             if let Err(error) = self.follow(&definition, &stop).await {
+                if error.is("feed", "other_cluster") {
+                    self.file.give_up();
+                }
                 self.note(|view| view.problem = Some(error));
                 stop.run_until_cancelled(sleep(RETRY_AFTER)).await;
             }
         }
     }
 
-    /// Begins at the stored cursor.
     async fn follow(&self, text: &str, stop: &CancellationToken) -> Result<(), ActorError> {
-        let definition = serde_json::from_str::<Definition>(text);
-        let definition =
-            definition.map_err(|error| invalid(format!("its definition cannot be read: {error}")))?;
+        let unreadable = |error| invalid(format!("its definition cannot be read: {error}"));
+        let definition: Definition = serde_json::from_str(text).map_err(unreadable)?;
         let plan = Arc::new(definition.plan(&self.name)?);
         let router = self.node.parts.router.clone();
         let feed = Feed::new(router, &self.keeper.namespace, plan.query.clone())?;
@@ -161,14 +143,21 @@ impl Follower {
         self.note(|view| (wake, view.unreadable) = (view.wake.clone(), unreadable));
         loop {
             self.node.check_disk()?;
-            let (ticket, began) = (self.node.ticket(), Instant::now());
+            let (mut ticket, began) = (self.node.ticket(), Instant::now());
             let round = stop.run_until_cancelled(Box::pin(feed.round(cursor.as_deref())));
             let Some(page) = round.await else {
                 return Ok(());
             };
-            let page = page.map_err(|error| self.explained(error))?;
-            let edits = Vec::from_iter(page.changes.into_iter().map(|change| edit_of(&plan, change)));
-            let puts = edits.iter().filter(|edit| matches!(edit, Edit::Put { .. }));
+            let page = page.map_err(CallError::into_actor_error)?;
+            let page = page.try_map(|actor| -> Result<_, ActorError> {
+                Ok((
+                    actor.actor_id.to_string(),
+                    actor.key.clone(),
+                    rows_of(&plan, &actor),
+                ))
+            })?;
+            let edits = page.changes;
+            let puts = edits.iter().filter(|edit| matches!(edit, Change::Put { .. }));
             let read = puts.count() as u64;
             let (has_changes, mut unreadable) = (!edits.is_empty(), None);
             if has_changes || stored.elapsed() >= STORE_EVERY && cursor.as_ref() != Some(&page.cursor) {
@@ -182,11 +171,9 @@ impl Follower {
             let problem =
                 away.map(|away| unavailable(format!("shard {} is away: {}", away.shard, away.reason)));
             let (is_current, is_held_up) = (page.current, problem.is_some() && !has_changes);
-            let ticket = if planted!("joins-running-round") {
-                self.node.ticket()
-            } else {
-                ticket
-            };
+            if planted!("joins-running-round") {
+                ticket = self.node.ticket();
+            }
             self.note(|view| {
                 (view.read, view.problem) = (view.read + read, problem);
                 view.unreadable = unreadable.unwrap_or(view.unreadable);
@@ -194,25 +181,12 @@ impl Follower {
                     (view.current, view.since) = (Some(ticket), began);
                 }
             });
-            pause = if has_changes {
-                PAUSE_MIN
-            } else {
-                PAUSE_MAX.min(pause * 2)
-            };
+            pause = if has_changes { PAUSE_MIN } else { pause * 2 }.min(PAUSE_MAX);
             if is_current {
                 let _woken = stop.run_until_cancelled(timeout(pause, wake.notified())).await;
             } else if is_held_up {
                 stop.run_until_cancelled(sleep(PAUSE_MIN)).await;
             }
         }
-    }
-
-    /// The file of another cluster is useless.
-    fn explained(&self, error: CallError) -> ActorError {
-        let error = error.into_actor_error();
-        if error.is("feed", "other_cluster") {
-            self.file.give_up();
-        }
-        error
     }
 }

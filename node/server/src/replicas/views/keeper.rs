@@ -2,7 +2,7 @@
 //!
 //! Invariant: no table is deleted before its follower has ended, and before queries can see that it changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,7 +54,7 @@ pub(super) struct Keeper {
     wanted: watch::Sender<Option<(u64, Definitions)>>,
     pub(super) kept: watch::Sender<Kept>,
     /// The nodes with a replica of the built-in actor. `None` until they are known.
-    replicas: Mutex<Option<Vec<NodeId>>>,
+    replicas: Mutex<Option<BTreeSet<NodeId>>>,
 }
 
 /// What only the task of a keeper has.
@@ -71,16 +71,9 @@ fn parts_of(path: &Path) -> [PathBuf; 3] {
 }
 
 fn delete(path: Option<&Path>) -> Result<(), ActorError> {
-    for part in path.into_iter().flat_map(parts_of) {
-        match std::fs::remove_file(&part) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                return Err(unavailable(format!(
-                    "{} cannot be deleted: {error}",
-                    part.display()
-                )));
-            }
-            _ => {}
-        }
+    for part in path.into_iter().flat_map(parts_of).filter(|part| part.exists()) {
+        std::fs::remove_file(&part)
+            .map_err(|error| unavailable(format!("{} cannot be deleted: {error}", part.display())))?;
     }
     Ok(())
 }
@@ -126,9 +119,9 @@ impl Keeper {
     }
 
     /// The other nodes that may have a file. Before the first read of the definitions, any node may.
-    pub(super) fn peers(&self, node: &NodeViews) -> Vec<NodeId> {
+    pub(super) fn peers(&self, node: &NodeViews) -> BTreeSet<NodeId> {
         let state = node.parts.control.state();
-        let all = || state.map(|state| Vec::from_iter(state.nodes.keys().copied()));
+        let all = || state.map(|state| BTreeSet::from_iter(state.nodes.keys().copied()));
         let mut peers = self.replicas.lock().clone().or_else(all).unwrap_or_default();
         peers.retain(|peer| node.is_peer(*peer));
         peers
@@ -186,22 +179,15 @@ impl Keeper {
         let (Ok(definitions), Some(at)) = (unpack::<Definitions>(answer), placement) else {
             return;
         };
-        let mut replicas = [&at.desired[..], &at.actual[..]].concat();
-        replicas.sort_unstable();
-        replicas.dedup();
-        *self.replicas.lock() = Some(replicas);
+        *self.replicas.lock() = Some(at.desired.iter().chain(&at.actual).copied().collect());
         if !definitions.is_empty() {
             let ask = Ask::Keep(self.namespace.clone());
             for peer in self.peers(node) {
                 node.ask::<()>(peer, &ask, ANSWER_MAX).await;
             }
         }
-        let wanted = if at.holds(self.node) {
-            definitions
-        } else {
-            Definitions::new()
-        };
-        self.offer(ticket, &wanted);
+        let wanted = at.holds(self.node).then_some(definitions);
+        self.offer(ticket, &wanted.unwrap_or_default());
     }
 
     /// Returns when the file is deleted, and nobody wants it again.
@@ -224,11 +210,10 @@ impl Keeper {
                 self.kept
                     .send_modify(|kept| (kept.problem, kept.bytes) = (problem, bytes));
             }
-            if let Some(file) = own.file.clone().filter(|_| truncated.elapsed() >= TRUNCATE_EVERY) {
-                let is_empty = node.on_thread(move || Ok(file.truncate())).await;
-                if is_empty == Ok(true) {
-                    truncated = Instant::now();
-                }
+            if let Some(file) = own.file.clone().filter(|_| truncated.elapsed() >= TRUNCATE_EVERY)
+                && node.on_thread(move || Ok(file.truncate())).await == Ok(true)
+            {
+                truncated = Instant::now();
             }
             let _changed = timeout(LOOK_EVERY, offers.changed()).await;
         }

@@ -51,7 +51,6 @@ const SELECT_MAX: Duration = Duration::from_secs(18);
 /// The JSON of each definition, by the name of its view.
 type Definitions = BTreeMap<String, String>;
 
-/// What views need of their node.
 pub(crate) struct Parts {
     pub(crate) node: NodeId,
     pub(crate) router: Router,
@@ -100,13 +99,11 @@ impl NodeViews {
         let files = views
             .parts
             .folder
-            .iter()
-            .filter_map(|folder| folder.read_dir().ok());
-        for file in files.flatten().flatten() {
-            let name = file.file_name().to_string_lossy().into_owned();
-            let hex = name.split('.').next();
-            let bytes = hex.and_then(|hex| HEXLOWER.decode(hex.as_bytes()).ok());
-            if let Some(namespace) = bytes.and_then(|bytes| String::from_utf8(bytes).ok()) {
+            .as_ref()
+            .and_then(|folder| folder.read_dir().ok());
+        for file in files.into_iter().flatten().flatten() {
+            let hex = file.path().file_stem().unwrap_or_default().to_owned();
+            if let Ok(Ok(namespace)) = HEXLOWER.decode(hex.as_encoded_bytes()).map(String::from_utf8) {
                 views.keep(&namespace, None);
             }
         }
@@ -198,7 +195,6 @@ impl NodeViews {
         query.run().await
     }
 
-    /// The bytes of the answer to another node.
     async fn answer(&self, ask: Ask) -> Option<Vec<u8>> {
         match ask {
             Ask::Keep(namespace) => {

@@ -85,10 +85,7 @@ impl<'a> Query<'a> {
         let is_late = |name: &&String| kept.views.get(*name).is_none_or(|view| !self.is_fresh(view));
         let name = self.views.iter().find(is_late).or(self.views.first());
         let view = name.and_then(|name| kept.views.get(name));
-        let subject = name.map_or_else(
-            || "the file of the views".to_owned(),
-            |name| format!("view `{name}`"),
-        );
+        let subject = name.map_or("the file of the views".into(), |name| format!("view `{name}`"));
         match kept.problem_of(view) {
             Some(problem) if problem.code == code::FULL => (problem.clone(), Duration::ZERO),
             Some(problem) => {
@@ -155,11 +152,9 @@ impl<'a> Query<'a> {
             let kept = self.keeper.kept.borrow();
             // Otherwise it may have read a table that was emptied meanwhile.
             if kept.changes == changes && !file.is_damaged() {
-                return selected.map(|(columns, rows, unreadable)| Selection {
-                    columns: distinct(columns),
-                    rows,
-                    unreadable,
-                });
+                let mut selected = selected?;
+                selected.columns = distinct(selected.columns);
+                return Ok(selected);
             }
             if self.arrived.elapsed() >= WAIT_MAX {
                 return Err(self.refusal(&kept).0);
