@@ -38,31 +38,23 @@ pub trait StoredKv: Send + Sync {
 pub type ReadPage = Box<dyn Fn(u32) -> Result<Vec<u8>, Error> + Send + Sync>;
 
 /// The committed SQL database of one actor.
+#[expect(missing_docs, reason = "the number of pages, and their reader")]
 pub struct StoredPages {
-    /// The number of pages.
     pub count: u32,
-    /// Reads one.
     pub page: ReadPage,
 }
 
 /// What the SQL of a search gets from its node.
+#[expect(missing_docs, reason = "the clock and the chance of the node")]
 pub struct Surroundings {
-    /// The present time.
     pub now: WallMs,
-    /// Random bits.
     pub random: Box<dyn Fn() -> u128 + Send + Sync>,
     /// Whether time is left for this actor.
     pub goes_on: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
-/// The result of the SQL of a search in one database.
-#[derive(Debug, Default)]
-pub struct Selected {
-    /// The names of the columns, all different. Empty without rows.
-    pub columns: Vec<String>,
-    /// The values of each row.
-    pub rows: Vec<Vec<Value>>,
-}
+/// The result of the SQL of a search in one database: the names of the columns, all different, and the rows.
+pub type Selected = (Vec<String>, Vec<Vec<Value>>);
 
 /// Reads something of a hosted actor from the state and the entries of its storage actor.
 pub type ReadHosted<T> = fn(&[u8], Arc<dyn StoredKv>) -> Result<Option<T>, Error>;

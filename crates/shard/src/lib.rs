@@ -64,7 +64,7 @@ pub use crashes::notes::{CrashNotes, with_running_turn};
 pub use crashes::signal_handler::listen as listen_for_crashes;
 pub use crashes::watchdog::{ShardThread, Watchdog};
 pub use find::past::Past;
-pub use find::rows::shown_cell;
+pub use find::rows::shown_row;
 pub use regions::copies::{
     CopyFilter, CopyMark, CopyPart, Discard, DiscardStep, LostActor, LostActors, LostQuery, Page,
     RemovedNamespaces, Row, Side, Summary, Wanted, Which,

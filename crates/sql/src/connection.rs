@@ -165,9 +165,6 @@ impl Connection {
     }
 
     /// Limits the functions that SQLite cannot interrupt, for a thread that tenants share.
-    ///
-    /// # Errors
-    /// When SQLite has no memory.
     pub fn limit_searches(&self) -> Result<(), Error> {
         Ok(searches::limit(&self.sqlite)?)
     }

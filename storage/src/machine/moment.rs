@@ -14,7 +14,6 @@ use clinch_types::planted;
 use parking_lot::Mutex;
 
 use super::GroupReader;
-use super::cell::Cell;
 use crate::Write;
 
 /// Pairs that are read from the store at once. Values may be large.
@@ -56,7 +55,7 @@ struct Known {
 
 /// See the module. Read only keys that it watches.
 pub struct Moment {
-    cell: Arc<Cell>,
+    reader: GroupReader,
     watch: Arc<Watch>,
     /// How often the whole state was replaced before the first round.
     replaced: u64,
@@ -65,7 +64,7 @@ pub struct Moment {
 
 impl Drop for Moment {
     fn drop(&mut self) {
-        let watches = &mut self.cell.state.write().watches;
+        let watches = &mut self.reader.cell.state.write().watches;
         watches.retain(|watch| !Arc::ptr_eq(watch, &self.watch));
     }
 }
@@ -77,47 +76,39 @@ impl fmt::Debug for Watch {
 }
 
 impl Moment {
-    pub(super) fn new(cell: Arc<Cell>, is_watched: IsWatched) -> Self {
+    /// Reads some keys as they are now, however often they are written meanwhile. `is_watched` runs for each applied write, so keep it short.
+    pub fn new(reader: &GroupReader, is_watched: impl Fn(&[u8]) -> bool + Send + Sync + 'static) -> Self {
         let watch = Arc::new(Watch {
-            is_watched,
+            is_watched: Box::new(is_watched),
             newer: Mutex::default(),
         });
-        let replaced = {
-            let mut state = cell.state.write();
-            state.watches.push(Arc::clone(&watch));
-            state.replaced
-        };
+        let mut state = reader.cell.state.write();
+        state.watches.push(Arc::clone(&watch));
         Self {
-            cell,
+            reader: reader.clone(),
             watch,
-            replaced,
+            replaced: state.replaced,
             known: Mutex::default(),
         }
     }
 
     /// The value of a key.
-    ///
-    /// # Errors
-    /// As [`GroupReader::get`].
     pub fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
         #[cfg(any(test, feature = "test-util"))]
-        if let Some(hook) = &mut *self.cell.before_get.lock() {
+        if let Some(hook) = &mut *self.reader.cell.before_get.lock() {
             hook(key);
         }
         let mut known = self.known.lock();
         if let Some(value) = known.values.get(key) {
             return Ok(value.clone());
         }
-        let value = self.reader().get(key)?;
+        let value = self.reader.get(key)?;
         known.is_torn |= self.watch.newer.lock().contains_key(key);
         known.values.insert(key.to_vec(), value.clone());
         Ok(value)
     }
 
-    /// The first `limit` pairs of a range.
-    ///
-    /// # Errors
-    /// As [`GroupReader::scan`], and when the range is too large to be remembered.
+    /// The first `limit` pairs of a range. Fails if the range is too large to be remembered.
     pub fn scan(&self, range: Range<Vec<u8>>, limit: usize) -> io::Result<Vec<(Bytes, Bytes)>> {
         if range.is_empty() {
             return Ok(Vec::new());
@@ -140,11 +131,8 @@ impl Moment {
     }
 
     /// Whether all reads of this round have shown the state after the same entry. If not, drop their results, errors included.
-    ///
-    /// # Errors
-    /// When a snapshot has replaced the state.
     pub fn is_exact(&self) -> io::Result<bool> {
-        if self.cell.state.read().replaced != self.replaced {
+        if self.reader.cell.state.read().replaced != self.replaced {
             return Err(io::Error::other("the state was replaced during the read"));
         }
         Ok(!self.known.lock().is_torn || planted!("torn-pages"))
@@ -153,16 +141,12 @@ impl Moment {
     /// Begins the next round, at the last applied entry.
     pub fn advance(&self) {
         let newer = {
-            let _between_entries = self.cell.state.read();
+            let _between_entries = self.reader.cell.state.read();
             std::mem::take(&mut *self.watch.newer.lock())
         };
         let mut known = self.known.lock();
         known.values.extend(newer);
         known.is_torn = false;
-    }
-
-    fn reader(&self) -> GroupReader {
-        GroupReader::new(Arc::clone(&self.cell))
     }
 
     fn read_whole(&self, range: &Range<Vec<u8>>) -> io::Result<Vec<(Bytes, Bytes)>> {
@@ -173,7 +157,7 @@ impl Moment {
                 None => Bound::Included(&range.start[..]),
             };
             let end = Bound::Excluded(&range.end[..]);
-            let pairs = self.reader().scan(start, end, PAIRS_AT_ONCE, false)?;
+            let pairs = self.reader.scan(start, end, PAIRS_AT_ONCE, false)?;
             let is_last = pairs.len() < PAIRS_AT_ONCE;
             for (key, value) in &pairs {
                 bytes += key.len() + value.len();
@@ -214,7 +198,7 @@ mod tests {
     fn moment_is_exact_unless_it_reads_an_unknown_key_that_has_changed() {
         let group = MemoryGroup::new(GroupId::CONTROL);
         apply(&group, &[("a1", Some("1")), ("a2", Some("2"))]);
-        let moment = group.reader().moment(|key| key.starts_with(b"a"));
+        let moment = Moment::new(&group.reader(), |key| key.starts_with(b"a"));
         assert_eq!(moment.get(b"a1").unwrap().unwrap(), "1");
         apply(&group, &[("a1", Some("3"))]);
         assert_eq!(moment.get(b"a1").unwrap().unwrap(), "1");
@@ -231,7 +215,7 @@ mod tests {
         moment.advance();
         assert_eq!(values(&moment), ["4"]);
 
-        let cell = Arc::clone(&moment.cell);
+        let cell = Arc::clone(&moment.reader.cell);
         drop(moment);
         assert!(cell.state.read().watches.is_empty());
     }

@@ -8,7 +8,6 @@ use bytes::Bytes;
 
 use super::cell::{Cell, Scan};
 use super::cold;
-use super::moment::Moment;
 use super::walk::Walk;
 use crate::GroupId;
 use crate::raft::LogId;
@@ -18,7 +17,7 @@ use crate::raft::LogId;
 /// Every read fails while the group is not [`ready`](Self::ready), and after the storage is poisoned.
 #[derive(Debug, Clone)]
 pub struct GroupReader {
-    cell: Arc<Cell>,
+    pub(super) cell: Arc<Cell>,
 }
 
 /// The part of a group's state that waits for a checkpoint.
@@ -147,11 +146,6 @@ impl GroupReader {
     /// Runs reads on this thread, while another thread of the runtime takes over its other tasks.
     pub fn blocking<T>(&self, reads: impl FnOnce() -> T) -> T {
         crate::blocking::blocking(self.cell.driver, reads)
-    }
-
-    /// Reads some keys as they are now, however often they are written meanwhile. `is_watched` runs for each applied write, so keep it short.
-    pub fn moment(&self, is_watched: impl Fn(&[u8]) -> bool + Send + Sync + 'static) -> Moment {
-        Moment::new(Arc::clone(&self.cell), Box::new(is_watched))
     }
 
     /// Reads all pairs, without delaying others. The pairs show different moments.

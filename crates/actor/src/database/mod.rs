@@ -28,7 +28,7 @@ pub use self::export::{ExportStep, Exported, Watch};
 pub use self::packing::{PAGE, pack, unpack};
 pub use self::pages::{Database, PageHead, PageStore, PagesOut};
 pub use self::request::{SqlRequest, SqlStatement};
-pub use self::rows::{distinct, read_row};
+pub use self::rows::{distinct, named, read_row};
 #[cfg(feature = "sql")]
 pub(crate) use self::sql::{Migrations, Session};
 #[cfg(feature = "sql")]

@@ -7,15 +7,17 @@ use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Vi
 
 use crate::cbor::{Coerce, CoerceError};
 
-/// A row as a `T`.
-///
-/// # Errors
-/// Says why it does not fit.
+/// A row as a `T`, or why it does not fit.
 pub fn read_row<T: DeserializeOwned>(columns: &[String], values: Vec<Value>) -> Result<T, String> {
     T::deserialize(Row { columns, values }).map_err(|error| {
         let (columns, wanted) = (columns.join(", "), std::any::type_name::<T>());
         format!("a row of ({columns}) does not fit {wanted}: {error}")
     })
+}
+
+/// A row as a map by the names of its columns.
+pub fn named(columns: &[String], values: impl IntoIterator<Item = Value>) -> Value {
+    Value::Map(columns.iter().cloned().map(Value::Text).zip(values).collect())
 }
 
 /// Adds its position to each name that an earlier column has, because a map has each key once.

@@ -100,11 +100,9 @@ impl Router {
             shard,
             last: slots.last().unwrap_or(from.slot()),
         };
-        let mut bytes = Vec::new();
-        ciborium::into_writer(&request, &mut bytes).expect("texts and numbers are always CBOR");
         let op = CallOp::Find {
             namespace: namespace.to_owned(),
-            request: bytes,
+            request: clinch_actor::views::pack(&request),
         };
         let (target, home) = (
             ActorId::new(region, from.slot(), 0),

@@ -101,9 +101,6 @@ impl Route {
     }
 
     /// As [`Route::reading_namespace`], but the handler also gets a namespace that does not exist.
-    ///
-    /// # Panics
-    /// If the path is not below `/actors/` or `/views`.
     pub fn reading_any_namespace<B: Backend, T: Serialize + 'static>(
         name: &'static str,
         handler: BackendHandler<B, T>,

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a state and its rows are those of one commit. Without SQL, a first attempt remembers nothing: a Rust state has a checksum
 //! over its parts, and the pages of a hosted actor count if the head of its storage actor is the same before and after. All other reads
-//! are rounds of a [`Moment`](clinch_storage::Moment), which end however often the actor commits.
+//! are rounds of a [`Moment`], which end however often the actor commits.
 
 use std::any::TypeId;
 use std::io;
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use clinch_actor::database::{select, unpack};
 use clinch_actor::stored::{HostedReader, Selected, StoredKv, StoredPages, Surroundings, stored_runs};
 use clinch_actor::{Error, KvEntry};
-use clinch_storage::GroupReader;
+use clinch_storage::{GroupReader, Moment};
 use clinch_types::find::Run;
 use clinch_types::{ActorId, Version, hosted};
 use tokio::time::Instant;
@@ -113,7 +113,8 @@ impl Reader<'_> {
                 return Ok(contents);
             }
         }
-        let moment = Arc::new(store.moment(move |key| key.get(1..KV_PREFIX) == Some(&id.as_bytes()[..])));
+        let is_own = move |key: &[u8]| key.get(1..KV_PREFIX) == Some(&id.as_bytes()[..]);
+        let moment = Arc::new(Moment::new(store, is_own));
         let kv = entries(Arc::new(Provisional::apart(moment.clone())));
         loop {
             let contents = attempt(self, &kv);

@@ -1,5 +1,6 @@
 //! Collects the matches of one page, in a shard or in a backup.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use clinch_types::{ActorError, ActorId, Version, WallMs, hosted, limits};
 use super::actor::{Reader, Source, Unread};
 use super::filter::Filter;
 use super::item::Item;
+use super::rows::shown_row;
 use crate::images::Name;
 
 /// The bytes after which a page ends. One actor may come on top.
@@ -48,7 +50,6 @@ impl Matches {
         self.bytes >= BYTES_MAX || self.page.listed() >= self.filter.query.limit.unwrap_or(limits::LIST_MAX)
     }
 
-    /// Begins the next page.
     pub(super) fn take(&mut self) -> Page<Value> {
         self.bytes = 0;
         std::mem::take(&mut self.page)
@@ -64,8 +65,18 @@ impl Matches {
         if !key.starts_with(&self.filter.query.key_prefix) {
             return Ok(false);
         }
-        let shown = hosted::shown_name(&name.actor_type).to_owned();
-        let mut found = Found::new(id, name.namespace, shown, key);
+        let mut found = Found {
+            actor_id: id,
+            namespace: name.namespace,
+            name: hosted::shown_name(&name.actor_type).to_owned(),
+            key,
+            fields: BTreeMap::new(),
+            too_large: Vec::new(),
+            columns: Vec::new(),
+            rows: Vec::new(),
+            workflows: Vec::new(),
+            error: None,
+        };
         let list = match self.fill(source, &mut found, &name.actor_type) {
             Ok(0) | Err(Unread::Gone) => return Ok(true),
             Ok(matches) => {
@@ -87,25 +98,21 @@ impl Matches {
     }
 
     /// Adds what the query asks for. Returns the number of matches.
-    fn fill(
-        &mut self,
-        source: Source<'_>,
-        found: &mut Found<Value>,
-        stored_name: &str,
-    ) -> Result<usize, Unread> {
+    fn fill(&mut self, source: Source<'_>, found: &mut Found<Value>, name: &str) -> Result<usize, Unread> {
         self.version = None;
-        let (search, name) = (&*self, stored_name);
-        let contents = Reader { search, name }.read(source, found.actor_id)?;
+        let contents = Reader { search: self, name }.read(source, found.actor_id)?;
         self.version = contents.version;
         let state = Item::of_state(&contents.state, contents.has_markers)?;
         self.filter.note_fits(state, &mut self.page.fits)?;
         if !self.filter.matches(state)? {
             return Ok(0);
         }
-        match contents.selected {
-            Some(selected) if selected.rows.is_empty() => return Ok(0),
-            Some(selected) => super::rows::show(selected, found),
-            None => {}
+        if let Some((columns, rows)) = contents.selected {
+            if rows.is_empty() {
+                return Ok(0);
+            }
+            found.rows = rows.into_iter().map(|row| shown_row(&columns, row)).collect();
+            found.columns = columns;
         }
         self.filter.show(state, found)?;
         found.workflows = contents.runs;

@@ -28,7 +28,8 @@ struct FoldedRecords(Arc<Fold>, Folded);
 
 impl Records for FoldedRecords {
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        self.0.record(&self.1, key)
+        let mut found = self.scan(key.to_vec()..[key, &[0]].concat(), 1)?;
+        Ok(found.pop().map(|(_, value)| value))
     }
 
     fn scan(&self, range: Range<Vec<u8>>, limit: usize) -> io::Result<Vec<(Bytes, Bytes)>> {

@@ -137,15 +137,11 @@ impl Query {
                 limits::LIST_MAX
             )));
         }
-        match &self.sql {
-            Some(text) => sql::check(text, &self.args, self.is_repeatable)
-                .map_err(|why| invalid(format!("the SQL {why}")))?,
-            None if self.args.is_empty() => {}
-            None => {
-                return Err(invalid(
-                    "the search has `args`, but no `sql`: give both".to_owned(),
-                ));
-            }
+        if let Some(text) = &self.sql {
+            sql::check(text, &self.args, self.is_repeatable)
+                .map_err(|why| invalid(format!("the SQL {why}")))?;
+        } else if !self.args.is_empty() {
+            return Err(invalid("the search has `args`, but no `sql`: give both".into()));
         }
         let condition = |text: &String| {
             text.parse::<Condition>()
@@ -259,24 +255,6 @@ pub struct Found<V> {
     /// Why it is unreadable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-}
-
-impl<V> Found<V> {
-    /// An actor of which nothing is shown yet.
-    pub fn new(actor_id: ActorId, namespace: String, name: String, key: String) -> Self {
-        Self {
-            actor_id,
-            namespace,
-            name,
-            key,
-            fields: BTreeMap::new(),
-            too_large: Vec::new(),
-            columns: Vec::new(),
-            rows: Vec::new(),
-            workflows: Vec::new(),
-            error: None,
-        }
-    }
 }
 
 /// The latest run of a workflow. Times are Unix milliseconds.

@@ -9,16 +9,6 @@ use serde::{Deserialize, Serialize};
 
 /// Most bytes of a statement with its arguments.
 const BYTES_MAX: usize = 64 << 10;
-/// The functions that take the present time as `'now'`, or in place of a missing argument.
-const OF_TIME: [&str; 7] = [
-    "date",
-    "time",
-    "datetime",
-    "julianday",
-    "unixepoch",
-    "strftime",
-    "timediff",
-];
 /// Why a feed refuses time and chance.
 pub const NOT_REPEATABLE: &str = "uses the present time or random numbers, but a feed reads an actor only when it changes: \
                                   select the stored values, and compare them where you use them";
@@ -29,18 +19,13 @@ pub const NOT_REPEATABLE: &str = "uses the present time or random numbers, but a
     untagged,
     expecting = "an argument of SQL is null, a boolean, a number, a text or a list of bytes"
 )]
+#[expect(missing_docs, reason = "the types of SQLite, and a boolean for 0 or 1")]
 pub enum Argument {
-    /// `NULL`.
     Null,
-    /// 0 or 1.
     Bool(bool),
-    /// An `INTEGER`.
     Integer(i64),
-    /// A finite `REAL`.
     Real(f64),
-    /// A `TEXT`.
     Text(String),
-    /// A `BLOB`.
     Blob(Vec<u8>),
 }
 
@@ -74,10 +59,8 @@ pub(crate) fn check(sql: &str, args: &[Argument], is_repeatable: bool) -> Result
     // These words are reserved, and each write that follows a `WITH` has one.
     let writes = |word: &&str| matches!(*word, "into" | "update" | "delete");
     if !matches!(words[0], "select" | "with" | "values") || words.iter().any(writes) {
-        return Err(
-            "is not a SELECT, and a search only reads: check its first word, or change one actor with `clinch actors sql --write`"
-                .to_owned(),
-        );
+        let remedy = "check its first word, or change one actor with `clinch actors sql --write`";
+        return Err(format!("is not a SELECT, and a search only reads: {remedy}"));
     }
     let (wanted, given) = (parameters(words), args.len());
     if wanted != given {
@@ -137,8 +120,12 @@ fn varies(words: &[&str]) -> bool {
         ["current_date" | "current_time" | "current_timestamp", ..]
         | ["random" | "randomblob", "(", ..]
         | ["strftime", "(", _, ")", ..]
-        | ["strftime" | "timediff", "(", _, ",", "'now'", ..] => true,
-        [function, "(", ")" | "'now'", ..] => OF_TIME.contains(function),
+        | ["strftime" | "timediff", "(", _, ",", "'now'", ..]
+        | ["timediff", "(", "'now'", ..] => true,
+        // These also take the present time in place of a missing argument.
+        [name, "(", ")" | "'now'", ..] => {
+            ["date", "time", "datetime", "julianday", "unixepoch"].contains(name)
+        }
         _ => false,
     }
 }

@@ -2,13 +2,11 @@
 //!
 //! Not here: the views themselves (`replicas::views`).
 
-use ciborium::Value as Cbor;
 use clinch_actor::Error;
 use clinch_actor::views::Views;
 use clinch_client::Cluster;
 use clinch_gateway::RouteRequest;
-use clinch_shard::shown_cell;
-use clinch_types::find::Query;
+use clinch_shard::shown_row;
 use clinch_types::view::{Definition, Select};
 use clinch_types::{ActorError, CallError};
 use serde_json::{Value, json};
@@ -37,7 +35,7 @@ pub(super) async fn create(node: &NodeBackend, request: &RouteRequest) -> Result
     let (name, namespace) = (request.placeholder(0, "view")?, request.namespace()?);
     let mut definition: Definition = request.json()?;
     let views = views_of(node, request).await?;
-    let mut query: Query = definition.plan(&name)?.query;
+    let mut query = definition.plan(&name)?.query;
     let named = find::name_type(node, &namespace, &mut query).await;
     named.map_err(CallError::into_actor_error)?;
     definition.name = query.name.unwrap_or_default();
@@ -56,10 +54,7 @@ pub(super) async fn query(node: &NodeBackend, request: &RouteRequest) -> Result<
     let select: Select = request.json()?;
     let views = views_of(node, request).await?;
     let found = views.select(&select).await.map_err(shown)?;
-    let named = |row: Vec<Cbor>| {
-        let cells = row.into_iter().map(|cell| json!(shown_cell(cell)));
-        Value::Object(found.columns.iter().cloned().zip(cells).collect())
-    };
+    let named = |row| json!(shown_row(&found.columns, row));
     Ok(ViewRows {
         rows: found.rows.into_iter().map(named).collect(),
         columns: found.columns,

@@ -5,7 +5,7 @@ use clinch_sql::{EachRow, Ran, check_result};
 use clinch_types::{group, limits};
 use serde::Serialize;
 
-use crate::database::{SqlStatement, distinct};
+use crate::database::{SqlStatement, distinct, named};
 use crate::{Error, encode};
 
 /// The answer to an operator.
@@ -48,16 +48,8 @@ impl SqlStatement {
             false => error,
         })?;
         let columns = distinct(ran.columns);
-        let named = |values: Vec<Value>| {
-            Value::Map(
-                columns
-                    .iter()
-                    .map(|name| name.as_str().into())
-                    .zip(values)
-                    .collect(),
-            )
-        };
-        let rows = rows.drain(rows.len() - ran.rows..).map(named).collect();
+        let last = rows.drain(rows.len() - ran.rows..);
+        let rows = last.map(|values| named(&columns, values)).collect();
         encode(&Answer {
             columns,
             rows,

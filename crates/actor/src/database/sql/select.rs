@@ -73,12 +73,12 @@ fn run(query: &Query, limited: &Arc<Limited>) -> Result<Selected, SqlError> {
         may_write: false,
     })?;
     connection.limit_searches()?;
-    let (mut selected, mut total) = (Selected::default(), 0);
+    let (mut names, mut rows, mut total) = (Vec::new(), Vec::<Vec<Value>>::new(), 0);
     let mut each = |columns: &[String], values: Vec<Value>, bytes: usize| {
-        if selected.rows.is_empty() {
-            selected.columns = distinct(columns.to_vec());
+        if rows.is_empty() {
+            names = distinct(columns.to_vec());
         }
-        selected.rows.push(values);
+        rows.push(values);
         total += bytes + columns.iter().map(String::len).sum::<usize>();
         if query.count {
             return Err(SqlError::Stopped);
@@ -97,8 +97,8 @@ fn run(query: &Query, limited: &Arc<Limited>) -> Result<Selected, SqlError> {
         return Err(SqlError::Failed(format!("the SQL {NOT_REPEATABLE}")));
     }
     match ran {
-        Err(SqlError::Stopped) if query.count && !selected.rows.is_empty() => Ok(selected),
-        ran => ran.map(|_| selected),
+        Err(SqlError::Stopped) if query.count && !rows.is_empty() => Ok((names, rows)),
+        ran => ran.map(|_| (names, rows)),
     }
 }
 

@@ -19,28 +19,16 @@ pub struct ShardMark {
     discarded: BTreeSet<Vec<u8>>,
 }
 
-/// Divides the key of a record after its letter and id.
-fn divided(key: &[u8]) -> io::Result<(&[u8], &[u8])> {
-    key.split_at_checked(KV_PREFIX)
-        .ok_or_else(|| io::Error::other("a key names no actor"))
-}
-
 impl Fold {
-    /// A record whose key has the actor's id after its letter.
-    pub(crate) fn record(&self, actor: &Folded, key: &[u8]) -> io::Result<Option<Bytes>> {
-        let (start, rest) = divided(key)?;
-        let value = self.map.get(&actor.key(&[&start[..1], rest].concat()))?;
-        Ok(value.map(Bytes::from))
-    }
-
-    /// The first such records in a range, of the kind at which it starts.
+    /// The first records of an actor in a range, of the kind at which it starts. Each key has the id after its letter.
     pub(crate) fn records(
         &self,
         actor: &Folded,
         range: &Range<Vec<u8>>,
         limit: usize,
     ) -> io::Result<Vec<(Bytes, Bytes)>> {
-        let (start, rest) = divided(&range.start)?;
+        let divided = range.start.split_at_checked(KV_PREFIX);
+        let (start, rest) = divided.ok_or_else(|| io::Error::other("a key names no actor"))?;
         let (prefix, mut found) = (actor.key(&start[..1]), Vec::new());
         let mut next = match self.map.get(&[&prefix[..], rest].concat())? {
             Some(value) => Some((rest.to_vec(), value)),
