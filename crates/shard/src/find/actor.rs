@@ -47,7 +47,7 @@ pub(super) struct Contents {
 
 /// Why an actor was not read.
 pub(super) enum Unread {
-    /// It was destroyed or has moved.
+    /// It was destroyed, has moved, or is not created yet.
     Gone,
     /// The reason concerns only this actor.
     Actor(String),
@@ -145,8 +145,9 @@ impl Reader<'_> {
             .ok_or_else(|| Unread::Actor("its node cannot read TypeScript actors".into()))?;
         let (mut contents, (record, version)) = (Contents::default(), kv.state()?);
         contents.version = version;
-        if self.search.filter.needs_state() {
-            let (state, has_markers) = (reader.state)(&record, Arc::new(kv.clone()))?.unwrap_or_default();
+        if self.search.filter.needs_state() || self.search.filter.query.sql.is_some() {
+            // RivetKit stores a state, even an empty one, at the end of the creation.
+            let (state, has_markers) = (reader.state)(&record, Arc::new(kv.clone()))?.ok_or(Unread::Gone)?;
             (contents.state, contents.has_markers) = (state.into(), has_markers);
         }
         if let Some(wanted) = &self.search.filter.query.workflows {

@@ -23,5 +23,10 @@ export async function buildActors({ actor, load }) {
 			await flow.step({ name: "charge", maxRetries: 0, run: () => Promise.reject(new Error("the card was declined")) });
 		}),
 	});
-	return { order, payment };
+	const refused = actor({
+		createState: () => Promise.reject(new Error("no such customer")),
+		actions: { get: (c) => c.state },
+	});
+	const stateless = actor({ actions: { get: () => 1 } });
+	return { order, payment, refused, stateless };
 }

@@ -44,6 +44,26 @@ export default {
 		"states and failed workflows of RivetKit 3.0.0 are found without a runner": withoutRunner("3.0.0"),
 		"states and failed workflows of RivetKit 2.2.1 are found without a runner": withoutRunner("2.2.1"),
 
+		"an actor whose creation has not succeeded is neither a match nor unreadable": async (t) => {
+			for (const rivetkit of ["3.0.0", "2.2.1"]) {
+				await withRunner(t, rivetkit, async (gateway) => {
+					const find = async (name, query) => {
+						const { actors, unreadable } = await gateway.must("POST", "/actors/find", { name, key_prefix: rivetkit, ...query });
+						return [actors.length, unreadable.length];
+					};
+					await gateway.call("stateless", rivetkit, "get");
+					assert.equal(await find("stateless", { sql: "SELECT 1" }), [1, 0], "an actor without a state");
+					// It stores an entry before the creation.
+					if (rivetkit === "2.2.1") return;
+					await gateway.request("PUT", "/actors", { name: "refused", key: rivetkit });
+					assert.equal(await find("refused", {}), [1, 0], "its key");
+					for (const query of [{ fields: ["."] }, { sql: "SELECT 1" }, { sql: "SELECT 1 FROM credits" }]) {
+						assert.equal(await find("refused", query), [0, 0], JSON.stringify(query));
+					}
+				});
+			}
+		},
+
 		"a state that changes is read at one moment, and an unreadable one is named": (t) =>
 			withRunner(t, "2.3.19", async (gateway) => {
 				let answered = 0;
