@@ -158,6 +158,11 @@ impl Views {
     #[doc(hidden)]
     pub async fn define(&self, name: &str, definition: &Definition) -> Result<bool> {
         definition.plan(name)?;
+        // A change would wait for the running queries, and all later ones for it.
+        let stored = self.list().await?.into_iter().find(|view| view.name == name);
+        if stored.is_some_and(|view| view.definition.is_some_and(|own| own.is_same(definition))) {
+            return Ok(false);
+        }
         let is_new = Self::ask::<bool>(self.0.clone(), DEFINE, pack(&(name, definition))).await?;
         is_new.ok_or_else(|| no_view("views"))
     }

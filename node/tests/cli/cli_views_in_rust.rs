@@ -59,6 +59,25 @@ async fn a_turn_queries_without_its_own_change_and_a_view_has_the_rows_of_sql() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn creating_a_view_that_exists_waits_for_no_query() {
+    let node = Registry::new().actor::<Lot>().start_local().await.unwrap();
+    let (views, lots) = (node.cluster().views(), node.cluster().find::<Lot>());
+    views.create("lots", &lots).await.unwrap();
+    let endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n";
+    let again = async {
+        for _ in 0..3 {
+            views.create("lots", &lots).await.unwrap();
+        }
+    };
+    tokio::select! {
+        biased;
+        ended = views.query::<i64>(endless, ()) => panic!("the query has ended first: {ended:?}"),
+        () = again => {}
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_full_file_refuses_queries_while_turns_go_on_and_recovers() {
     let (dir, mut tuning) = (tempfile::tempdir().unwrap(), Tuning::default());
     tuning.storage.views_mib = 1;
