@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use ciborium::Value;
 use fallible_iterator::FallibleIterator as _;
 use parking_lot::Mutex;
+use rusqlite::config::DbConfig;
 use rusqlite::{Batch, Statement};
 
 use crate::file::File;
@@ -164,8 +165,10 @@ impl Connection {
         self.sqlite.last_insert_rowid()
     }
 
-    /// Limits the functions that SQLite cannot interrupt, for a thread that tenants share.
+    /// Limits the functions that SQLite cannot interrupt, for a thread that tenants share. A misspelt column in double quotes is no text.
     pub fn limit_searches(&self) -> Result<(), Error> {
+        self.sqlite
+            .set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;
         Ok(searches::limit(&self.sqlite)?)
     }
 

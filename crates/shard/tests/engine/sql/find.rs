@@ -65,6 +65,11 @@ async fn find_sql_has_the_time_and_runs_only_in_actors_that_meet_the_conditions(
         [Value::from(7), Value::from("2026"), Value::from(1)]
     );
 
+    let page = search(&engine, query("SELECT \"misspelt\" FROM t"))
+        .await
+        .unwrap();
+    assert_eq!((page.count, page.unreadable.len()), (0, 2));
+
     let page = search(&engine, query("SELECT * FROM t")).await.unwrap();
     assert_eq!((page.searched, page.count, page.listed()), (2, 0, 0));
 }
