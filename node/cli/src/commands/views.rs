@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use clinch_client::{HttpClient, percent_encode};
+use clinch_client::percent_encode;
 use clinch_server::internal::model::{ViewList, ViewRows};
+use clinch_types::group;
 use clinch_types::text::visible;
-use clinch_types::view::{BUILDING, Definition, Plan, Select, ViewStatus};
-use clinch_types::{group, limits};
+use clinch_types::view::{BUILDING, Definition, Select, ViewStatus};
 use http::Method;
 use serde_json::{Value, json};
 
 use crate::duration;
 use crate::exit::{Failure, Outcome};
 use crate::find::actors::arguments;
-use crate::find::{FoundPages, text_of, warn};
+use crate::find::{text_of, warn_of_mistakes};
 use crate::remote::Common;
 use crate::terminal::{grouped, print, say, table};
 use crate::typed::Ask as _;
@@ -162,26 +162,6 @@ fn row(view: &ViewStatus) -> Vec<String> {
     ]
 }
 
-/// Searches the first actors, so that a misspelt type or path gets a warning. Actors may get the path later, so it is no error.
-async fn warn_of_mistakes(client: &HttpClient, of: &Of, plan: Plan) -> Outcome {
-    let (mut query, mut fits, mut searched) = (plan.query, Vec::new(), 0);
-    query.limit = Some(limits::LIST_MAX);
-    let mut pages = FoundPages::new(client, &of.namespace, json!(query));
-    while searched < u64::from(limits::LIST_MAX)
-        && let Some(page) = pages.page().await?
-    {
-        clinch_types::find::merge_fits(&mut fits, &page.fits);
-        searched += page.searched;
-    }
-    warn(&query, &fits);
-    if let Some(name) = query.name.filter(|_| searched == 0) {
-        say(&format!(
-            "warning: the namespace has no actor of the type {name:?} yet: check its spelling"
-        ));
-    }
-    Ok(())
-}
-
 async fn create(args: &Create) -> Outcome {
     let Create { view, of, .. } = args;
     let columns = |list: &String| Vec::from_iter(list.split(',').map(|column| column.trim().to_owned()));
@@ -199,7 +179,12 @@ async fn create(args: &Create) -> Outcome {
         .plan(view)
         .map_err(|error| Failure::usage(error.message))?;
     let (client, body) = (of.common.remote.client()?, json!(definition));
-    warn_of_mistakes(&client, of, plan).await?;
+    if warn_of_mistakes(&client, &of.namespace, plan.query).await? == 0 {
+        say(&format!(
+            "warning: the namespace has no actor of the type {:?} yet: check its spelling",
+            args.name
+        ));
+    }
     let answer = client
         .request(Method::PUT, &of.path_of(view), Some(&body))
         .await?;

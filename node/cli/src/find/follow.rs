@@ -113,8 +113,8 @@ impl Follow {
             )));
         }
         let (mut pages, mut cursor) = (Pages::new(search, &query)?, self.cursor.clone());
-        if let (None, Some(name)) = (&cursor, &query.name) {
-            search.check_type(name).await?;
+        if cursor.is_none() {
+            search.check_feed(&query).await?;
         }
         loop {
             let page = pages.after(cursor.as_deref(), true).await?;

@@ -122,10 +122,29 @@ fn value_cell(value: &Value) -> String {
 }
 
 /// Names the paths and the values that may be mistyped.
-pub(crate) fn warn(query: &Query, fits: &[Fit]) {
+fn warn(query: &Query, fits: &[Fit]) {
     for warning in query.warnings(fits) {
         say(&visible(&format!("warning: {warning}")));
     }
+}
+
+/// Searches the first actors for a feed, and returns their number. Actors may get a path or a table later, so its lack is no error.
+pub(crate) async fn warn_of_mistakes(client: &HttpClient, namespace: &str, mut query: Query) -> Outcome<u64> {
+    query.limit = Some(limits::LIST_MAX);
+    let mut pages = FoundPages::new(client, namespace, json!(query));
+    let (mut fits, mut searched, mut reason) = (Vec::new(), 0, None);
+    while searched < u64::from(limits::LIST_MAX)
+        && let Some(mut page) = pages.page().await?
+    {
+        clinch_types::find::merge_fits(&mut fits, &page.fits);
+        searched += page.searched;
+        reason = reason.or(page.unreadable.pop().and_then(|actor| actor.error));
+    }
+    warn(&query, &fits);
+    if let Some(reason) = reason {
+        say(&visible(&format!("warning: an actor cannot be read: {reason}")));
+    }
+    Ok(searched)
 }
 
 /// Lines that wait to be printed, in a table for each head.
@@ -272,6 +291,17 @@ impl Search {
         say(&format!(
             "warning: no actor has a run of a workflow {name:?}: check its spelling"
         ));
+        Ok(())
+    }
+
+    /// Names what may be misspelt in a query, before its feed begins.
+    async fn check_feed(&self, query: &Query) -> Outcome {
+        if let Some(name) = &query.name {
+            self.check_type(name).await?;
+        }
+        let client = self.remote.client()?;
+        // Unlike a search, a feed begins while a shard is away.
+        let _searched = warn_of_mistakes(&client, &self.namespace, query.clone()).await;
         Ok(())
     }
 

@@ -123,8 +123,8 @@ impl Sink<'_> {
             }
         };
         // A misspelt type must not empty the table.
-        if let Some(name) = self.query.name.as_ref().filter(|_| !self.has_table) {
-            self.search.check_type(name).await.map_err(Stop::Failed)?;
+        if !self.has_table {
+            self.search.check_feed(&self.query).await.map_err(Stop::Failed)?;
         }
         let mut waits = false;
         loop {
