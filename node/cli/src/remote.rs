@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use clinch_client::{HttpClient, Trust};
 use clinch_types::text;
+use serde_json::Value;
 
 use super::deploy::folder::{ADMIN_TOKEN, CA, Cluster, read_token};
 use super::exit::{Failure, Outcome, ResultExt as _};
 use crate::duration;
+use crate::terminal::print_as;
 use clinch_server::internal::input;
 
 /// Arguments to reach the cluster.
@@ -143,6 +145,13 @@ pub(crate) struct Common {
     /// Print as JSON
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+impl Common {
+    /// Prints the result of a command, in the form that `--json` chooses.
+    pub(crate) fn show(&self, json: &Value, text: &str) -> Outcome {
+        print_as(self.json, json, text)
+    }
 }
 
 impl Remote {

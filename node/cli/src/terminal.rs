@@ -22,6 +22,14 @@ pub fn print(lines: &str) -> Outcome {
     }
 }
 
+/// Prints a result as JSON, or as text for people.
+pub(crate) fn print_as(is_json: bool, json: &serde_json::Value, text: &str) -> Outcome {
+    match is_json {
+        true => print(&json.to_string()),
+        false => print(text),
+    }
+}
+
 /// Like [`print`], but ignores every error, for commands that continue to run.
 pub(crate) fn announce(lines: &str) {
     let _ = print(lines);

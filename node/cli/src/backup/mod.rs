@@ -26,7 +26,7 @@ use self::shown::{Shown, cut_json, size};
 use super::commands::status_notes::counted;
 use super::exit::{Failure, Kind, Outcome};
 use super::remote::Common;
-use super::terminal::{print, say, table};
+use super::terminal::{print, print_as, say, table};
 use crate::duration;
 use clinch_server::SystemClock;
 
@@ -239,10 +239,11 @@ async fn list(target: &dyn Target, is_all: bool, json: bool) -> Outcome {
             Err(error) => return Err(error.into()),
         }
     }
-    print(&match json {
-        true => Value::from(cuts).to_string(),
-        false => table(&["CUT", "TIME", "CLUSTER", "SHARDS", "SIZE", "LEFT OUT"], &rows),
-    })?;
+    print_as(
+        json,
+        &Value::from(cuts),
+        &table(&["CUT", "TIME", "CLUSTER", "SHARDS", "SIZE", "LEFT OUT"], &rows),
+    )?;
     if hidden > 0 {
         say(&format!(
             "the list leaves out {} after the oldest one: --all shows everything",

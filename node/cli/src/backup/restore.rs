@@ -154,10 +154,10 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Outcome {
     let waiting = source
         .restore(client, !args.without_tokens, remote.timeout())
         .await?;
-    print(&match args.common.json {
-        true => json!({ "restored": cut_json(&source.cut), "waiting": waiting }).to_string(),
-        false => source.summary(waiting),
-    })
+    args.common.show(
+        &json!({ "restored": cut_json(&source.cut), "waiting": waiting }),
+        &source.summary(waiting),
+    )
 }
 
 /// Whether the cluster wants another token than that of this client.

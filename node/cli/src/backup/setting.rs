@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::duration;
 use crate::exit::{Failure, Outcome};
 use crate::remote::Common;
-use crate::terminal::{print, say};
+use crate::terminal::say;
 use crate::typed::Ask as _;
 use clinch_server::internal::model::AutomaticBackup;
 
@@ -44,11 +44,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     let client = args.common.remote.client()?;
     if args.off {
         client.request(Method::DELETE, PATH, None).await?;
-        return print(if args.common.json {
-            "null"
-        } else {
-            "the cluster takes no backups"
-        });
+        return args.common.show(&json!(null), "the cluster takes no backups");
     }
     let [every, keep] = [args.every, args.keep].map(|time| time.map(|time| time.as_secs()));
     // With the default retention, a repeated command would delete cuts that the operator wants to keep.
@@ -77,11 +73,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     if seen.last_cut == before {
         say("no new cut is stored yet: `clinch status` shows when it is, or why not");
     }
-    print(&if args.common.json {
-        seen.json.to_string()
-    } else {
-        sentence(&seen)
-    })
+    args.common.show(&seen.json, &sentence(&seen))
 }
 
 /// Where the backups go, and how new they are.

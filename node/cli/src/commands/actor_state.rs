@@ -12,7 +12,7 @@ use crate::exit::{Failure, Outcome, ResultExt as _};
 use crate::images::edit::edit_hosted;
 use crate::images::undo::{self, UndoTo};
 use crate::remote::Common;
-use crate::terminal::{print, say};
+use crate::terminal::say;
 use crate::typed::Ask as _;
 use clinch_server::internal::input;
 use clinch_server::internal::model::InspectedState;
@@ -74,19 +74,16 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             }
             done => drop(done?),
         }
-        return print(&match args.common.json {
-            true => json!({ "replaced": id }).to_string(),
-            false => format!("the state of {id} is replaced"),
-        });
+        return args.common.show(
+            &json!({ "replaced": id }),
+            &format!("the state of {id} is replaced"),
+        );
     }
     let shown = client.get::<InspectedState>(&path).await?;
     if let Some(why) = &shown.not_woken {
         say(&format!("warning: the actor cannot be woken: {}", visible(why)));
     }
-    print(&match args.common.json {
-        true => shown.state.to_string(),
-        false => format!("{:#}", shown.state),
-    })
+    args.common.show(&shown.state, &format!("{:#}", shown.state))
 }
 
 /// The JSON of a file, as text: parsing would round integers beyond 64 bits.

@@ -131,11 +131,10 @@ async fn list_page(
 }
 
 fn print_list(common: &Common, list: &Listed) -> Outcome {
-    print(&if common.json {
-        json!(list).to_string()
-    } else {
-        actors_text(&list.actors, &list.warnings, SystemClock.wall().0)
-    })
+    common.show(
+        &json!(list),
+        &actors_text(&list.actors, &list.warnings, SystemClock.wall().0),
+    )
 }
 
 /// Actors as a gateway lists them.
@@ -225,11 +224,7 @@ pub(super) async fn request(
 
 async fn change(common: &Common, actor: &ActorArgs, route: &str, done: &str) -> Outcome {
     let (id, answer) = request(common, &actor.address()?, Method::POST, route).await?;
-    print(&if common.json {
-        answer.to_string()
-    } else {
-        format!("{id} {done}")
-    })
+    common.show(&answer, &format!("{id} {done}"))
 }
 
 async fn ls(common: &Common, namespace: &str, name: &str, region: Option<&str>, limit: usize) -> Outcome {

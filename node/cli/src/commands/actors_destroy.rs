@@ -104,10 +104,8 @@ pub(super) async fn run(args: &Args) -> Outcome {
         return args.show(&[address.existing(&args.common.remote.client()?).await?], 0);
     }
     let (id, _) = request(&args.common, &address, Method::DELETE, args.query()).await?;
-    print(&match args.common.json {
-        true => json!({ "destroyed": id }).to_string(),
-        false => format!("{id} destroyed"),
-    })
+    args.common
+        .show(&json!({ "destroyed": id }), &format!("{id} destroyed"))
 }
 
 /// The actor with the id of a line, or else that with its name.

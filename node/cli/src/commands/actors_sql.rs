@@ -26,7 +26,7 @@ use crate::images::database::erase_deleted;
 use crate::images::edit::{copy_database, edit_hosted, rewrite_database};
 use crate::images::undo::UndoTo;
 use crate::remote::Common;
-use crate::terminal::{print, table};
+use crate::terminal::table;
 use crate::typed::Ask as _;
 use clinch_server::internal::model::SqlRows;
 
@@ -90,10 +90,10 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         let address = args.within.address(&args.name, &args.rest)?;
         let actor = address.existing(&client).await?;
         rewrite_database(&args.common.remote, &actor.name).await?;
-        return print(&match args.common.json {
-            true => json!({ "erased": actor.id }).to_string(),
-            false => format!("erased the deleted rows of {}", actor.id),
-        });
+        return args.common.show(
+            &json!({ "erased": actor.id }),
+            &format!("erased the deleted rows of {}", actor.id),
+        );
     }
     match (&args.export, &args.rest[..]) {
         (Some(file), key) => export(args, &actor(key).await?, file).await,
@@ -171,11 +171,7 @@ async fn statement(args: &Args, actor: &Name, sql: &str) -> Outcome {
         }
         error
     })?;
-    print(&if args.common.json {
-        answer.json.to_string()
-    } else {
-        rows_text(&answer)
-    })
+    args.common.show(&answer.json, &rows_text(&answer))
 }
 
 #[cfg(feature = "sql")]
@@ -309,11 +305,10 @@ async fn export(args: &Args, actor: &Name, target: &Path) -> Outcome {
     erase_deleted(file.as_file()).map_err(unwritable)?;
     file.as_file().sync_all().map_err(unwritable)?;
     file.persist(target).map_err(|failed| unwritable(failed.error))?;
-    print(&if args.common.json {
-        json!({ "file": target.display().to_string(), "bytes": bytes }).to_string()
-    } else {
-        format!("{} has the database, {bytes} bytes", target.display())
-    })
+    args.common.show(
+        &json!({ "file": target.display().to_string(), "bytes": bytes }),
+        &format!("{} has the database, {bytes} bytes", target.display()),
+    )
 }
 
 /// Writes the pages of one moment to a file, by the steps of the export route at `path`. Returns their number.

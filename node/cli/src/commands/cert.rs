@@ -13,7 +13,7 @@ use serde_json::json;
 use super::tokens::{date, say_unreached};
 use crate::exit::{Failure, Outcome, ResultExt as _};
 use crate::remote::Common;
-use crate::terminal::{print, say};
+use crate::terminal::{print_as, say};
 use crate::typed::Ask as _;
 use clinch_server::SystemClock;
 use clinch_server::internal::file as config_file;
@@ -199,19 +199,15 @@ async fn revoke(name: &str, undo: bool, common: &Common) -> Outcome {
         .ask::<Enforced<ClientRevoked>>(method, &path, None)
         .await?;
     let name = clinch_types::text::visible(name);
-    print(&if common.json {
-        done.json.to_string()
-    } else {
-        format!("the certificates of client {name} are {now}")
-    })?;
+    common.show(
+        &done.json,
+        &format!("the certificates of client {name} are {now}"),
+    )?;
     say_unreached(&done, meanwhile);
     Ok(())
 }
 
 fn made(as_json: bool, what: &str, files: &[String]) -> Outcome {
-    if as_json {
-        print(&json!({"made": what, "files": files}).to_string())
-    } else {
-        print(&format!("{what}: {}", files.join(", ")))
-    }
+    let text = format!("{what}: {}", files.join(", "));
+    print_as(as_json, &json!({"made": what, "files": files}), &text)
 }

@@ -102,11 +102,7 @@ async fn set(name: &str, region: Option<&str>, data_is_not_needed: bool, common:
         }
     };
     let Some(region) = region.filter(|_| !common.json) else {
-        return print(&if common.json {
-            answer.to_string()
-        } else {
-            format!("{name} has no copy")
-        });
+        return common.show(&answer, &format!("{name} has no copy"));
     };
     let copy = client.get::<CopyStatus>(&path).await?;
     let done = match copy.copies[..] {
@@ -169,11 +165,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
                     None => name.into_owned(),
                 })
                 .collect();
-            print(&if common.json {
-                answer.json.to_string()
-            } else {
-                names.join("\n")
-            })
+            common.show(&answer.json, &names.join("\n"))
         }
         NamespacesCommand::Limit(args) => super::namespaces_limit::run(args).await,
         NamespacesCommand::Export(args) => Box::pin(images::export(args)).await,

@@ -12,7 +12,7 @@ use super::shard::ask;
 use super::status::cell;
 use crate::exit::{Failure, Outcome};
 use crate::remote::Common;
-use crate::terminal::{Progress, grouped, print, say};
+use crate::terminal::{Progress, grouped, say};
 use crate::typed::{Ask as _, WithJson};
 use clinch_server::internal::model::{NamespaceContents, NamespaceState, NamespaceStatus};
 use clinch_server::internal::notes::counted;
@@ -65,11 +65,7 @@ pub(super) async fn run(Args { name, yes, common }: &Args) -> Outcome {
             "{shown} is not removed yet: {why}. The cluster goes on, and the same command waits again"
         ))
     })?;
-    print(&if common.json {
-        seen.json.to_string()
-    } else {
-        format!("{shown} removed")
-    })
+    common.show(&seen.json, &format!("{shown} removed"))
 }
 
 fn contents(seen: &NamespaceContents) -> String {

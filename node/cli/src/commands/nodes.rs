@@ -11,7 +11,7 @@ use super::interrupt::Interrupter;
 use super::{status, status_notes};
 use crate::exit::{Failure, Outcome};
 use crate::remote::Common;
-use crate::terminal::{print, say};
+use crate::terminal::say;
 use crate::typed::Ask as _;
 use clinch_server::internal::model::{ClusterStatus, NodeStatus, SeenState};
 
@@ -106,11 +106,7 @@ impl Common {
     }
 
     fn print(&self, node: u64, state: &str, text: &str) -> Outcome {
-        print(&if self.json {
-            json!({ "node": node, "state": state }).to_string()
-        } else {
-            text.to_owned()
-        })
+        self.show(&json!({ "node": node, "state": state }), text)
     }
 }
 

@@ -57,11 +57,7 @@ pub(super) async fn run(args: &Args) -> Outcome {
     let client = args.common.remote.client()?;
     let plan = client.get::<Recovery>(PATH).await?;
     if args.look || plan.groups.is_empty() {
-        return print(&if args.common.json {
-            plan.json.to_string()
-        } else {
-            shown(&plan)
-        });
+        return args.common.show(&plan.json, &shown(&plan));
     }
     say(&shown(&plan));
     if let Some(refusal) = plan.without_replica().filter(|_| !args.lose_shards) {

@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use super::status::cell;
 use crate::exit::{Failure, Outcome};
 use crate::remote::Common;
-use crate::terminal::{Progress, print, say, table};
+use crate::terminal::{Progress, say, table};
 use crate::typed::{Ask as _, WithJson};
 use clinch_server::internal::model::{PoolDetails, PoolList, PoolView, RunnerList, RunnerState, RunnerView};
 
@@ -122,14 +122,6 @@ impl Of {
             .value
             .runners)
     }
-
-    fn show(&self, answer: &Value, text: &str) -> Outcome {
-        print(&if self.common.json {
-            answer.to_string()
-        } else {
-            text.to_owned()
-        })
-    }
 }
 
 fn yes_or_no(value: bool) -> String {
@@ -171,7 +163,7 @@ pub(crate) async fn runners(args: &RunnersArgs) -> Outcome {
                 "STATUS",
                 "NAMESPACE",
             ];
-            of.show(
+            of.common.show(
                 &json!({ "runners": runners }),
                 &table(&head, &Vec::from_iter(runners.iter().map(row))),
             )?;
@@ -253,7 +245,7 @@ async fn drain(wanted: &str, of: &Of) -> Outcome {
         "runner {} has no actors: its process can be stopped",
         short_key(runner, &runners)
     );
-    of.show(&json!({ "drained": runner.key }), &done)
+    of.common.show(&json!({ "drained": runner.key }), &done)
 }
 
 pub(crate) async fn pools(args: &PoolsArgs) -> Outcome {
@@ -285,7 +277,7 @@ pub(crate) async fn pools(args: &PoolsArgs) -> Outcome {
         PoolsCommand::Ls { of } => {
             let client = of.common.remote.client()?;
             let list: PoolList<WithJson<PoolView>> = client.get(&of.path("/pools")).await?.value;
-            of.show(
+            of.common.show(
                 &json!({ "pools": list.pools }),
                 &shown(list.pools.iter().map(|pool| &pool.value).collect()),
             )
@@ -318,7 +310,7 @@ pub(crate) async fn pools(args: &PoolsArgs) -> Outcome {
             if serverless.is_some() && answer.names.is_empty() {
                 say("note: the URL has named no actors yet. A call says why");
             }
-            of.show(&answer.json, &shown(vec![&answer.pool]))
+            of.common.show(&answer.json, &shown(vec![&answer.pool]))
         }
         PoolsCommand::Remove { name, of } => {
             let answer = of
@@ -327,7 +319,7 @@ pub(crate) async fn pools(args: &PoolsArgs) -> Outcome {
                 .client()?
                 .request(Method::DELETE, &path_of(of, name), None)
                 .await?;
-            of.show(&answer, &format!("pool {name:?} has no settings"))
+            of.common.show(&answer, &format!("pool {name:?} has no settings"))
         }
     }
 }

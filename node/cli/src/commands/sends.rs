@@ -120,11 +120,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
              is not retried before `on_send_failed` has run",
             id.source
         ))),
-        (Ok(()), _) => print(&if common.json {
-            json!({ done: count }).to_string()
-        } else {
-            summary
-        }),
+        (Ok(()), _) => common.show(&json!({ done: count }), &summary),
     }
 }
 

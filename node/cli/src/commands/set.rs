@@ -77,13 +77,10 @@ async fn set_layout(number: u8, common: &Common) -> Outcome {
     client
         .request(Method::PUT, "/cluster/settings", Some(&body))
         .await?;
-    if common.json {
-        print(&body.to_string())
-    } else {
-        print(&format!(
-            "the cluster has layout {number} or a later one: releases that lack it no longer open its data"
-        ))
-    }
+    let text = format!(
+        "the cluster has layout {number} or a later one: releases that lack it no longer open its data"
+    );
+    common.show(&body, &text)
 }
 
 async fn set_replicas(number: u8, no_wait: bool, common: &Common) -> Outcome {

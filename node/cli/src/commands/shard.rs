@@ -12,7 +12,7 @@ use serde_json::json;
 use super::recover_quorum;
 use super::split::{self, SplitArgs};
 use crate::exit::{Failure, Outcome, ResultExt as _};
-use crate::terminal::{grouped, print, say, table};
+use crate::terminal::{grouped, print, print_as, say, table};
 use clinch_server::internal::file::{self as config_file, Settings};
 use clinch_server::internal::recover::Survivor;
 
@@ -149,13 +149,13 @@ async fn recover(args: &RecoverArgs) -> Outcome {
         &copies.len().to_string(),
     )?;
     survivor.recover().await?;
-    print(&if args.json {
-        json!({ "node": node, "recovered": copies.len() - missing.len(), "lost": missing.len() }).to_string()
-    } else {
-        format!(
+    print_as(
+        args.json,
+        &json!({ "node": node, "recovered": copies.len() - missing.len(), "lost": missing.len() }),
+        &format!(
             "node {node} is the whole cluster now. Start it, and then new nodes with new numbers: they get replicas of every shard"
-        )
-    })
+        ),
+    )
 }
 
 /// Says what is lost when this node becomes the whole cluster. `missing` are the shards without a replica on it.

@@ -7,7 +7,7 @@ pub(crate) use super::status_notes::cell;
 use super::status_notes::{self, counted};
 use crate::exit::Outcome;
 use crate::remote::Remote;
-use crate::terminal::{print, table};
+use crate::terminal::{print, print_as, table};
 use crate::typed::{Ask as _, read};
 use clinch_server::internal::model::{ClusterStatus, NodeStatus, RegionStatus, ShardStatus};
 
@@ -40,11 +40,7 @@ pub(crate) struct ShardsArgs {
 
 pub(crate) async fn status(args: &StatusArgs) -> Outcome {
     let cluster = args.remote.client()?.cluster().await?;
-    print(&if args.json {
-        cluster.json.to_string()
-    } else {
-        status_text(&cluster)
-    })
+    print_as(args.json, &cluster.json, &status_text(&cluster))
 }
 
 pub(crate) async fn shards(args: &ShardsArgs) -> Outcome {

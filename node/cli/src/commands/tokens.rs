@@ -138,11 +138,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         }
         TokensCommand::Ls { common } => {
             let answer = common.remote.client()?.get::<TokenList>(PATH).await?;
-            print(&if common.json {
-                answer.json.to_string()
-            } else {
-                list(&answer)
-            })
+            common.show(&answer.json, &list(&answer))
         }
         TokensCommand::Issue(args) => issue(args).await,
         TokensCommand::Revoke {
@@ -225,11 +221,7 @@ async fn issue(args: &IssueArgs) -> Outcome {
             percent_encode(namespace)
         ))
         .await?;
-    print(&if common.json {
-        issued.json.to_string()
-    } else {
-        issued.token.escape_default().to_string()
-    })?;
+    common.show(&issued.json, &issued.token.escape_default().to_string())?;
     say(&format!(
         "the token can call actor {actor} until {}",
         date(Some(issued.expires_ts.0)).unwrap_or_default()

@@ -15,7 +15,7 @@ use crate::exit::{Failure, Outcome};
 use crate::find::actors::arguments;
 use crate::find::{text_of, warn_of_mistakes};
 use crate::remote::Common;
-use crate::terminal::{grouped, print, say, table};
+use crate::terminal::{grouped, say, table};
 use crate::typed::Ask as _;
 
 /// Keep the data of many actors in indexed tables, and query them with SQL
@@ -116,13 +116,6 @@ impl Of {
     fn path_of(&self, view: &str) -> String {
         self.path(&format!("/views/{}", percent_encode(view)))
     }
-
-    fn print(&self, json: &Value, text: &str) -> Outcome {
-        match self.common.json {
-            true => print(&json.to_string()),
-            false => print(text),
-        }
-    }
 }
 
 pub(crate) async fn run(args: &Args) -> Outcome {
@@ -134,12 +127,13 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             let list = client.get::<ViewList>(&of.path("/views")).await?;
             let rows = Vec::from_iter(list.views.iter().map(row));
             let head = ["VIEW", "TYPE", "COLUMNS", "UNREADABLE", "FILE", "STATE"];
-            of.print(&list.json, &table(&head, &rows))
+            of.common.show(&list.json, &table(&head, &rows))
         }
         Command::Rm { view, of } => {
             let client = of.common.remote.client()?;
             let answer = client.request(Method::DELETE, &of.path_of(view), None).await?;
-            of.print(&answer, &format!("removed view {}", visible(view)))
+            of.common
+                .show(&answer, &format!("removed view {}", visible(view)))
         }
     }
 }
@@ -199,7 +193,7 @@ async fn create(args: &Create) -> Outcome {
         }
         say(&visible(error.message.trim_end_matches(": try again")));
     }
-    of.print(&answer, &format!("view {view} is built"))
+    of.common.show(&answer, &format!("view {view} is built"))
 }
 
 async fn sql(args: &Sql) -> Outcome {
@@ -218,7 +212,7 @@ async fn sql(args: &Sql) -> Outcome {
     let names = Vec::from_iter(answer.columns.iter().map(|name| visible(name)));
     let head = Vec::from_iter(names.iter().map(|name| &**name));
     let rows = Vec::from_iter(answer.rows.iter().map(cells));
-    args.of.print(&answer.json, &table(&head, &rows))?;
+    args.of.common.show(&answer.json, &table(&head, &rows))?;
     match answer.unreadable {
         0 => Ok(()),
         count => Err(Failure::failed(format!(

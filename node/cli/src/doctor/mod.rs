@@ -24,7 +24,7 @@ use super::ask::Reach;
 use super::deploy::folder::ADMIN_TOKEN;
 use super::exit::{Failure, Kind, Outcome};
 use super::remote::{self, Aim};
-use super::terminal::print;
+use super::terminal::print_as;
 use crate::commands::config_check;
 use crate::duration;
 use clinch_server::Settings;
@@ -187,11 +187,7 @@ pub(crate) async fn run(args: Args, registry: &clinch_actor::Registry) -> Outcom
     if findings.iter().all(|finding| finding.about != examples::ABOUT) {
         findings.extend(examples);
     }
-    print(&if args.json {
-        as_json(&findings).to_string()
-    } else {
-        as_text(&findings)
-    })?;
+    print_as(args.json, &as_json(&findings), &as_text(&findings))?;
     let bad = findings
         .iter()
         .filter(|finding| finding.level == Level::Bad)

@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 
 use super::exit::{Failure, Outcome};
 use super::remote::Remote;
-use super::terminal::{grouped, print, say, table};
+use super::terminal::{grouped, print, print_as, say, table};
 use super::typed::Ask as _;
 use clinch_server::internal::model::FoundPage;
 
@@ -249,11 +249,7 @@ impl Search {
             self.check_type(name).await?;
         }
         if self.count {
-            print(&if self.json {
-                json!({ "count": count }).to_string()
-            } else {
-                count.to_string()
-            })?;
+            print_as(self.json, &json!({ "count": count }), &count.to_string())?;
         } else if count == 0 {
             say(&format!(
                 "nothing matches (actors searched: {})",

@@ -14,7 +14,6 @@ use crate::address::{Actor, ActorArgs};
 use crate::exit::{Failure, Outcome};
 use crate::images::edit::{edit_hosted, retry_plan};
 use crate::remote::Common;
-use crate::terminal::print;
 use crate::typed::{Ask as _, read};
 
 #[derive(Debug, clap::Args)]
@@ -140,9 +139,6 @@ impl Chosen<'_> {
         json["actor_id"] = json!(self.actor.id);
         json["workflow"] = json!(self.workflow);
         json["changed"] = json!(is_changed);
-        print(&match self.common.json {
-            true => json.to_string(),
-            false => visible(text).into_owned(),
-        })
+        self.common.show(&json, &visible(text))
     }
 }

@@ -13,7 +13,7 @@ use crate::backup::restore::Source;
 use crate::commands::status_notes::counted;
 use crate::exit::Outcome;
 use crate::remote::Common;
-use crate::terminal::{grouped, print, say};
+use crate::terminal::{grouped, say};
 use clinch_server::internal::images::import::Image;
 use clinch_server::internal::images::{export, past};
 
@@ -75,17 +75,11 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     let actors = Image::open(&mut new.file).map_err(failure)?.actors;
     new.keep()?;
     let bytes: u64 = actors.iter().map(|actor| actor.bytes).sum();
-    print(&if args.common.json {
-        let actors = actors
-            .iter()
-            .map(|actor| actor_json(&actor.identity.name, actor.identity.id));
-        json!({ "exported": Vec::from_iter(actors), "bytes": bytes }).to_string()
-    } else {
-        format!(
-            "exported {} with {} bytes to {}",
-            counted(actors.len(), "actor"),
-            grouped(bytes),
-            args.to.display()
-        )
-    })
+    let (count, to) = (counted(actors.len(), "actor"), args.to.display());
+    let actors = actors
+        .iter()
+        .map(|actor| actor_json(&actor.identity.name, actor.identity.id));
+    let json = json!({ "exported": Vec::from_iter(actors), "bytes": bytes });
+    let text = format!("exported {count} with {} bytes to {to}", grouped(bytes));
+    args.common.show(&json, &text)
 }

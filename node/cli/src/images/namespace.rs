@@ -224,13 +224,13 @@ pub(crate) async fn open(args: &OpenArgs) -> Outcome {
     Request::Open(args.name.clone(), None)
         .ask(&Gateway::reach(&args.common.remote).await?)
         .await?;
-    print(&match args.common.json {
-        true => json!({ "opened": args.name }).to_string(),
-        false => format!(
+    args.common.show(
+        &json!({ "opened": args.name }),
+        &format!(
             "{} is open, and may lack actors of its image",
             visible(&args.name)
         ),
-    })
+    )
 }
 
 /// Let all paused actors of a namespace go on
@@ -267,8 +267,8 @@ pub(crate) async fn resume(args: &ResumeArgs) -> Outcome {
             .try_for_each_concurrent(16, resume)
             .await?;
     }
-    print(&match args.common.json {
-        true => json!({ "resumed": args.name }).to_string(),
-        false => format!("no actor of {} is paused now", visible(&args.name)),
-    })
+    args.common.show(
+        &json!({ "resumed": args.name }),
+        &format!("no actor of {} is paused now", visible(&args.name)),
+    )
 }

@@ -10,7 +10,6 @@ use super::selection::Selection;
 use super::{Gateway, actor_json, confirm, failure, tenant};
 use crate::commands::status_notes::counted;
 use crate::exit::Outcome;
-use crate::terminal::print;
 use clinch_server::internal::images::import::Image;
 use clinch_server::internal::images::scratch;
 
@@ -70,12 +69,10 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     let Some(done) = import.run(image, ask).await? else {
         return Ok(());
     };
-    print(&if common.json {
-        let [restored, destroyed] = [&done.actors, &done.destroyed]
-            .map(|actors| Vec::from_iter(actors.iter().map(|(name, id)| actor_json(name, *id))));
-        json!({ "restored": restored, "destroyed": destroyed, "undo": done.undo }).to_string()
-    } else {
-        let newer = and_newer("destroyed", done.destroyed.len());
-        format!("restored {}{newer}", counted(done.actors.len(), "actor"))
-    })
+    let [restored, destroyed] = [&done.actors, &done.destroyed]
+        .map(|actors| Vec::from_iter(actors.iter().map(|(name, id)| actor_json(name, *id))));
+    let json = json!({ "restored": restored, "destroyed": destroyed, "undo": done.undo });
+    let newer = and_newer("destroyed", done.destroyed.len());
+    let text = format!("restored {}{newer}", counted(done.actors.len(), "actor"));
+    common.show(&json, &text)
 }

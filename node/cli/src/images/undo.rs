@@ -97,7 +97,7 @@ pub(crate) fn for_actor(remote: &Remote, words: &[&str], actor: &Name) -> String
     .join(" ")
 }
 
-fn for_shell(word: &str) -> String {
+pub(crate) fn for_shell(word: &str) -> String {
     match !word.is_empty()
         && word
             .chars()

@@ -212,13 +212,5 @@ fn path_step(program: &str) -> std::io::Result<String> {
 
 /// A path as one word of a shell.
 pub(super) fn for_shell(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    if text
-        .chars()
-        .all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c))
-    {
-        text.into_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
+    crate::images::undo::for_shell(&path.to_string_lossy())
 }
