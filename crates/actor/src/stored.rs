@@ -9,6 +9,8 @@ use bytes::Bytes;
 use ciborium::Value;
 use clinch_types::WallMs;
 use clinch_types::find::Run;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::{Error, KvEntry};
 
@@ -117,6 +119,19 @@ pub trait StoredDatabase: Send {
 
     /// The key of such a page.
     fn key_of(&self, number: u32) -> Vec<u8>;
+}
+
+/// The CBOR of a query, a page or another message between nodes.
+pub fn to_cbor(message: &impl Serialize) -> Vec<u8> {
+    let mut out = Vec::new();
+    ciborium::into_writer(message, &mut out).expect("texts, numbers and bytes are always CBOR");
+    out
+}
+
+/// The message in such bytes, or why they have none.
+pub fn from_cbor<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    // The buffer must hold the longest name of a member.
+    ciborium::de::from_reader_with_buffer(bytes, &mut vec![0; bytes.len()]).map_err(|error| error.to_string())
 }
 
 /// A stored `Date`, in seconds since 1970, as JavaScript writes it in JSON. `None` for an invalid one.

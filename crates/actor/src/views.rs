@@ -15,6 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::database::{arguments, read_row};
+use crate::stored::{from_cbor, to_cbor};
 use crate::{Any, BoxFuture, Ctx, Error, RawHandle, Result};
 
 /// The action of the built-in actor that gives a name a definition, or none. It says whether that is a change.
@@ -29,17 +30,9 @@ pub const OLD_LAYOUT: &str = "views need data layout 10: upgrade all nodes, and 
 /// Timeout of a call. A query may wait for its views, on two nodes, before it runs.
 const CALL_MAX: Duration = Duration::from_secs(40);
 
-/// A message as CBOR. It travels as bytes, so that no value in it is taken for a marker of JavaScript.
-pub fn pack(message: &impl Serialize) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    ciborium::into_writer(message, &mut bytes).expect("texts and numbers are always CBOR");
-    bytes
-}
-
-/// The message in such bytes.
+/// The message in an argument or an answer. It travels as bytes, so that no value in it is taken for a marker of JavaScript.
 pub fn unpack<T: DeserializeOwned>(Any(bytes): Any) -> Result<T> {
-    let bytes = bytes.into_bytes().unwrap_or_default();
-    ciborium::from_reader(&bytes[..])
+    from_cbor(&bytes.into_bytes().unwrap_or_default())
         .map_err(|error| invalid(format!("a message about views cannot be read: {error}")).into())
 }
 
@@ -148,7 +141,7 @@ impl Views {
     /// # Errors
     /// `view.not_found`, or any error of a call.
     pub async fn remove(&self, name: &str) -> Result<()> {
-        match Self::ask::<bool>(self.0.clone().existing(), DEFINE, pack(&(name, ()))).await? {
+        match Self::ask::<bool>(self.0.clone().existing(), DEFINE, to_cbor(&(name, ()))).await? {
             Some(true) => Ok(()),
             _ => Err(no_view(&format!("view `{name:.70}`"))),
         }
@@ -163,13 +156,13 @@ impl Views {
         if stored.is_some_and(|view| view.definition.is_some_and(|own| own.is_same(definition))) {
             return Ok(false);
         }
-        let is_new = Self::ask::<bool>(self.0.clone(), DEFINE, pack(&(name, definition))).await?;
+        let is_new = Self::ask::<bool>(self.0.clone(), DEFINE, to_cbor(&(name, definition))).await?;
         is_new.ok_or_else(|| no_view("views"))
     }
 
     #[doc(hidden)]
     pub async fn select(&self, select: &Select) -> Result<Selection> {
-        let answer = Self::ask::<Selection>(self.0.clone().existing(), SELECT, pack(select)).await?;
+        let answer = Self::ask::<Selection>(self.0.clone().existing(), SELECT, to_cbor(select)).await?;
         answer.ok_or_else(|| no_view("views"))
     }
 }

@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
+use clinch_actor::stored::to_cbor;
 use clinch_types::sends::{FailedWork, SendsQuery};
-use clinch_types::{ActorError, CallError, CallOp, code, group, hosted};
+use clinch_types::{CallError, CallOp, hosted};
 
 use crate::protocol::Headers;
 use crate::runners::Runners;
@@ -20,13 +21,11 @@ impl Runners {
     /// # Errors
     /// As any call, if that namespace has no such hosted actor, and before the newest data layout.
     pub async fn keep_failed(&self, work: FailedWork) -> Result<(), CallError> {
-        let (actor, mut request) = (work.actor, Vec::new());
-        let query = SendsQuery {
+        let actor = work.actor;
+        let request = to_cbor(&SendsQuery {
             keep: Some(work),
             ..SendsQuery::default()
-        };
-        ciborium::into_writer(&query, &mut request)
-            .map_err(|error| ActorError::new(group::ACTOR, code::INVALID_REQUEST, error.to_string()))?;
+        });
         self.router
             .ask_owner(actor, CallOp::Sends { request }, None, TIMEOUT)
             .await?;

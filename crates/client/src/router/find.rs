@@ -7,6 +7,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use clinch_actor::stored::{from_cbor, to_cbor};
 use clinch_types::find::{Page, Query, Request, invalid};
 use clinch_types::{ActorId, CallError, CallOp, RegionId, ShardId, Slot};
 use serde_json::Value;
@@ -102,7 +103,7 @@ impl Router {
         };
         let op = CallOp::Find {
             namespace: namespace.to_owned(),
-            request: clinch_actor::views::pack(&request),
+            request: to_cbor(&request),
         };
         let (target, home) = (
             ActorId::new(region, from.slot(), 0),
@@ -117,10 +118,8 @@ impl Router {
                 "another region has taken its actors over: begin the search again".to_owned(),
             ));
         }
-        // The buffer must hold the longest name of a member.
-        let (page, next): (Page<Value>, Option<ActorId>) =
-            ciborium::de::from_reader_with_buffer(&reply.output[..], &mut vec![0; reply.output.len()])
-                .map_err(|error| unavailable(format!("the answer cannot be decoded: {error}")))?;
+        let (page, next): (Page<Value>, Option<ActorId>) = from_cbor(&reply.output)
+            .map_err(|error| unavailable(format!("the answer cannot be decoded: {error}")))?;
         let next_region = regions
             .iter()
             .filter(|other| **other > region)

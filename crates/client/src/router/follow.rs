@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use clinch_actor::views::pack;
+use clinch_actor::stored::{from_cbor, to_cbor};
 use clinch_types::feed::{
     Answer, Cursor, FeedPage, Outcome, Pace, Part, Reply, Request, Round, Share, Subject, Task,
 };
@@ -110,7 +110,7 @@ impl Feed {
         }
         let subject = Subject {
             source: hash_128(&[&map.cluster.0.to_be_bytes(), self.namespace.as_bytes()]) as u64,
-            query: hash_128(&[&pack(&self.query)]) as u64,
+            query: hash_128(&[&to_cbor(&self.query)]) as u64,
         };
         let is_first = cursor.is_none();
         let round = Round::begin(cursor, subject, &shards_in(&map, &homes, &regions), self.limit)?;
@@ -183,7 +183,7 @@ impl Asking<'_> {
         };
         let op = CallOp::Changes {
             namespace: self.feed.namespace.clone(),
-            request: pack(&Request {
+            request: to_cbor(&Request {
                 cluster: self.map.cluster,
                 shard,
                 query: self.feed.query.clone(),
@@ -198,10 +198,8 @@ impl Asking<'_> {
             shard,
             reason: reason.to_owned(),
         };
-        // The buffer must hold the longest name of a member.
-        let Reply { answer, regions } =
-            ciborium::de::from_reader_with_buffer(&reply.output[..], &mut vec![0; reply.output.len()])
-                .map_err(|error| unavailable(&format!("its answer cannot be decoded: {error}")))?;
+        let Reply { answer, regions } = from_cbor(&reply.output)
+            .map_err(|error| unavailable(&format!("its answer cannot be decoded: {error}")))?;
         if regions != self.regions || !reply.meta.shard.is_in_region_of(shard) {
             return Err(unavailable("the regions of the namespace are changing"));
         }

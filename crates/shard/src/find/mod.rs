@@ -25,6 +25,7 @@ mod walk;
 
 use std::sync::Arc;
 
+use clinch_actor::stored::{from_cbor, to_cbor};
 use clinch_types::find::{Request, invalid};
 use clinch_types::{CallError, CallOp, CallReply, CallResponse, wire};
 use tokio::time::Instant;
@@ -80,9 +81,7 @@ impl Search {
         if !self.is_feed {
             return store.search(move || self.page()).await;
         }
-        // The buffer must hold the longest text.
-        let read = ciborium::de::from_reader_with_buffer(&self.request[..], &mut vec![0; self.request.len()]);
-        let request: clinch_types::feed::Request = match read {
+        let request: clinch_types::feed::Request = match from_cbor(&self.request) {
             Ok(request) => request,
             Err(error) => return Some(Err(invalid(format!("the step cannot be read: {error}")).into())),
         };
@@ -96,10 +95,10 @@ impl Search {
     }
 
     fn page(&self) -> Result<Vec<u8>, CallError> {
-        let request: Request = ciborium::from_reader(&self.request[..])
+        let request: Request = from_cbor(&self.request)
             .map_err(|error| invalid(format!("the search cannot be read: {error}")))?;
         let page = Walk::new(&self.context, &self.namespace, &request.query, true)?.page(&request);
-        page.map(|page| crate::stored::to_cbor(&page))
+        page.map(|page| to_cbor(&page))
             .map_err(|error| CallError::Unavailable {
                 shard: self.context.id,
                 reason: format!("the store cannot be searched: {error}"),

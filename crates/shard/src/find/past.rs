@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ciborium::Value;
 use clinch_actor::Registry;
-use clinch_actor::stored::arguments_text;
+use clinch_actor::stored::{arguments_text, from_cbor, to_cbor};
 use clinch_seams::NodeRng;
 use clinch_types::find::{Page, Query};
 use clinch_types::{ActorError, WallMs};
@@ -64,9 +64,7 @@ impl Past {
 
     /// Ends the page, and returns it as a node would send it.
     pub fn take<V: DeserializeOwned>(&mut self) -> io::Result<Page<V>> {
-        let bytes = crate::stored::to_cbor(&self.matches.take());
-        let page = ciborium::de::from_reader_with_buffer(&bytes[..], &mut vec![0; bytes.len()]);
-        page.map_err(|error| io::Error::other(error.to_string()))
+        from_cbor(&to_cbor(&self.matches.take())).map_err(io::Error::other)
     }
 
     /// The next page of all actors. `None` after the last one.

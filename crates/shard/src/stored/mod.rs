@@ -9,6 +9,7 @@ mod search;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+pub use clinch_actor::stored::to_cbor;
 use clinch_types::ActorId;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -118,11 +119,4 @@ impl<'de> Deserialize<'de> for Blob {
         };
         Ok(Self(bytes.into()))
     }
-}
-
-/// The CBOR of a query or a page.
-pub fn to_cbor(message: &impl Serialize) -> Vec<u8> {
-    let mut out = Vec::new();
-    ciborium::into_writer(message, &mut out).expect("texts, numbers and bytes are always CBOR");
-    out
 }

@@ -6,7 +6,8 @@
 use std::sync::{Arc, Weak};
 
 use ciborium::Value;
-use clinch_actor::views::{DEFINE, LIST, OLD_LAYOUT, SELECT, pack, unpack};
+use clinch_actor::stored::to_cbor;
+use clinch_actor::views::{DEFINE, LIST, OLD_LAYOUT, SELECT, unpack};
 use clinch_actor::{Actor, Any, Args, Ctx, Error, RawHandle, Result, Spec, reply};
 use clinch_types::find::invalid;
 use clinch_types::view::{Definition, Select};
@@ -31,7 +32,7 @@ fn node_of(c: &Ctx<Catalogue>) -> Result<Arc<NodeViews>> {
 }
 
 fn answer(message: &impl Serialize) -> Result<Vec<u8>> {
-    reply(&Any(Value::Bytes(pack(message))))
+    reply(&Any(Value::Bytes(to_cbor(message))))
 }
 
 impl Catalogue {

@@ -20,9 +20,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ciborium::Value;
-use clinch_actor::views::{Selection, pack, unpack};
-use clinch_actor::{Any, Registry};
+use clinch_actor::Registry;
+use clinch_actor::stored::{from_cbor, to_cbor};
+use clinch_actor::views::Selection;
 use clinch_client::Router;
 use clinch_raft::{kinds, respond};
 use clinch_seams::Tasks;
@@ -170,9 +170,15 @@ impl NodeViews {
     /// `None` if the node does not answer, or cannot do it.
     async fn ask<T: DeserializeOwned>(&self, node: NodeId, ask: &Ask, timeout: Duration) -> Option<T> {
         let transport = &self.parts.transport;
-        let answer = transport.call(node, Class::Action, kinds::VIEW_FILES, pack(ask).into(), timeout);
+        let answer = transport.call(
+            node,
+            Class::Action,
+            kinds::VIEW_FILES,
+            to_cbor(ask).into(),
+            timeout,
+        );
         let bytes: Vec<u8> = codec::decode(&answer.await.ok()?).ok()?;
-        unpack(Any(Value::Bytes(bytes))).ok()
+        from_cbor(&bytes).ok()
     }
 
     /// Answers as the owner. While its own file is behind, another replica may have one that is not.
@@ -205,9 +211,9 @@ impl NodeViews {
                 let keeper = self.keepers.lock().get(&namespace).cloned()?;
                 let query = Query::new(self, &keeper, &definitions, select).ok();
                 let selection = query.filter(Query::is_nearly_ready)?.run().await.ok()?;
-                Some(pack(&selection))
+                Some(to_cbor(&selection))
             }
-            Ask::Status => Some(pack(&self.statuses())),
+            Ask::Status => Some(to_cbor(&self.statuses())),
         }
     }
 
@@ -240,7 +246,7 @@ impl NodeViews {
 impl Service for NodeViews {
     fn request(&self, inbound: Inbound) {
         // A request that is dropped is refused.
-        let ask = unpack::<Ask>(Any(Value::Bytes(inbound.body.to_vec())));
+        let ask = from_cbor::<Ask>(&inbound.body);
         if let (Some(node), Ok(ask)) = (self.me.upgrade(), ask) {
             self.parts.tasks.spawn_until_stop(async move {
                 let answer = Box::pin(node.answer(ask)).await.unwrap_or_default();
