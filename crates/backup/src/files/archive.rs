@@ -283,16 +283,7 @@ impl<'a> Archive<'a> {
         Ok(())
     }
 
-    /// For each shard of a cut: its id, its last record, and its [writes](crate::rows) file by file. A stream that is not polled reads nothing.
-    pub fn shards(
-        self,
-        cut: &'a Manifest,
-    ) -> Vec<(clinch_types::ShardId, &'a [u8], impl Stream<Item = Writes> + 'a)> {
-        let of = |(shard, last_record)| (shard, last_record, self.writes_after(cut, shard, 0));
-        cut.last_records().into_iter().map(of).collect()
-    }
-
-    /// The [writes](crate::rows) of one shard, after so many of its files.
+    /// The [writes](crate::rows) of one shard file by file, after so many files. A stream that is not polled reads nothing.
     pub fn writes_after(
         self,
         cut: &'a Manifest,
@@ -306,22 +297,5 @@ impl<'a> Archive<'a> {
         }
         let files = self.read(&cut.cluster, names.into_iter(), AHEAD);
         files.map(|(_, file)| file.map(|(writes, _)| writes))
-    }
-
-    /// All [writes](crate::rows) of each shard of a cut, in memory.
-    ///
-    /// # Errors
-    /// The first file that is damaged, or cannot be read.
-    pub async fn writes(self, cut: &Manifest) -> Result<Vec<Vec<u8>>, Error> {
-        let mut shards = Vec::new();
-        for shard in &cut.shards {
-            let (names, mut writes) = (shard.names().collect::<Vec<_>>(), Vec::new());
-            let mut files = Archive(self.0).read(&cut.cluster, names.into_iter(), REQUESTS_MAX);
-            while let Some((_, file)) = files.next().await {
-                writes.extend(file?.0);
-            }
-            shards.push(writes);
-        }
-        Ok(shards)
     }
 }

@@ -17,6 +17,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clinch::simulate::{Machine, Simulation};
 use clinch_backup::{Archive, Event, Manifest, back_up, rows};
+use futures_util::TryStreamExt as _;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
@@ -168,7 +169,11 @@ impl Backups {
 /// The steps whose KV entries the files of a cut have.
 async fn steps_in(archive: Archive<'_>, cut: &Manifest) -> anyhow::Result<BTreeSet<Step>> {
     let mut all = BTreeSet::new();
-    for writes in archive.writes(cut).await? {
+    for (shard, _) in cut.last_records() {
+        let (mut files, mut writes) = (archive.writes_after(cut, shard, 0), Vec::<u8>::new());
+        while let Some(file) = files.try_next().await? {
+            writes.extend(file);
+        }
         let (mut rest, mut steps) = (&writes[..], BTreeMap::new());
         while let Some((key, value)) = rows::next(&mut rest)? {
             match value.map(Step::in_value) {

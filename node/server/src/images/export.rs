@@ -143,7 +143,8 @@ impl Replay {
 /// The stored name that an id has, or has had, in a cut.
 pub async fn name_in_backup(archive: Archive<'_>, cut: &Manifest, id: ActorId) -> Result<Option<Name>> {
     let find = Name::finder(id);
-    for (_, _, mut files) in archive.shards(cut) {
+    for (shard, _) in cut.last_records() {
+        let mut files = archive.writes_after(cut, shard, 0);
         while let Some(writes) = files.try_next().await? {
             let mut rest = &writes[..];
             while let Some((key, value)) = rows::next(&mut rest)? {
