@@ -8,6 +8,7 @@ use std::path::Path;
 use rusqlite::Connection;
 
 use crate::Error;
+use crate::dropped::quoted;
 
 /// Bytes of the head of a node of an R*Tree, of the id in each of its cells, and of a coordinate.
 const NODE_HEAD: usize = 4;
@@ -44,10 +45,6 @@ fn names(sqlite: &Connection, query: &str) -> rusqlite::Result<Vec<String>> {
     let mut statement = sqlite.prepare(query)?;
     let rows = statement.query_map((), |row| row.get(0))?;
     rows.collect()
-}
-
-fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 /// A node has a fixed size, and SQLite leaves the bytes behind its last cell as they were.

@@ -8,12 +8,11 @@ use std::time::Duration;
 
 use clinch_gateway::{ListQuery, Listing};
 use clinch_types::{
-    ActorError, ActorId, ActorView, CallError, Homes, ListRequest, RegionId, RouteMap, ShardId, Slot,
-    ViewReply, limits,
+    ActorId, ActorView, CallError, Homes, ListRequest, RegionId, RouteMap, ShardId, Slot, ViewReply, limits,
 };
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::NodeBackend;
+use super::{NodeBackend, invalid};
 
 /// Timeout of a listing, for each shard.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -212,13 +211,7 @@ fn in_region(homes: &Homes, shard: ShardId, error: CallError) -> CallError {
 }
 
 fn parse_cursor(cursor: &str) -> Result<(ShardId, Option<ActorId>), CallError> {
-    let bad = || {
-        ActorError::new(
-            "validation",
-            "invalid_input",
-            format!("{cursor:?} is not a cursor of this listing"),
-        )
-    };
+    let bad = || invalid(format!("{cursor:?} is not a cursor of this listing"));
     let (shard, after) = cursor.split_once('-').ok_or_else(bad)?;
     let shard = ShardId(shard.parse().map_err(|_| bad())?);
     let after = match after {

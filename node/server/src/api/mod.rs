@@ -43,6 +43,7 @@ use clinch_gateway::{
 use clinch_membership::{Command, NodeChange, Setting};
 use clinch_runner::Runners;
 use clinch_transport::Transport;
+use clinch_types::find::invalid;
 use clinch_types::{
     ActorError, ActorId, ActorLook, CallError, CallOp, CallReply, CallResponse, Clock, NodeId, RegionId,
     ShardId, Target, WallMs, code, codec, group,
@@ -73,11 +74,6 @@ const OTHERS_MAX: Duration = Duration::from_secs(3);
 
 /// Number of actors whose namespace is remembered.
 pub(crate) const NAMESPACES_MAX: usize = 10_000;
-
-/// The error for a request that cannot be carried out as it is.
-fn invalid(text: String) -> ActorError {
-    ActorError::new("validation", "invalid_input", text)
-}
 
 /// Serves the requests of the gateway from this node.
 pub(crate) struct NodeBackend {

@@ -169,14 +169,8 @@ impl NodeViews {
 
     /// `None` if the node does not answer, or cannot do it.
     async fn ask<T: DeserializeOwned>(&self, node: NodeId, ask: &Ask, timeout: Duration) -> Option<T> {
-        let transport = &self.parts.transport;
-        let answer = transport.call(
-            node,
-            Class::Action,
-            kinds::VIEW_FILES,
-            to_cbor(ask).into(),
-            timeout,
-        );
+        let (transport, body) = (&self.parts.transport, to_cbor(ask));
+        let answer = transport.call(node, Class::Action, kinds::VIEW_FILES, body.into(), timeout);
         let bytes: Vec<u8> = codec::decode(&answer.await.ok()?).ok()?;
         from_cbor(&bytes).ok()
     }
