@@ -17,6 +17,14 @@ use crate::{ActorError, Epoch, limits};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Encode, Decode)]
 pub struct ConnId(pub u128);
 
+impl ConnId {
+    /// The session in which a gateway numbers the batched messages of this raw WebSocket.
+    #[doc(hidden)]
+    pub fn session(self) -> crate::SessionId {
+        crate::SessionId(self.0)
+    }
+}
+
 impl fmt::Display for ConnId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", self.0)

@@ -9,13 +9,14 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 
 use clinch_types::{
-    ActorError, ActorId, CallError, CallOp, CallReply, ClientContext, ConnId, ConnKind, Target, codec, group,
-    planted, token_headers,
+    ActorError, ActorId, BatchedSend, CallError, CallOp, CallReply, ClientContext, ConnId, ConnKind, Dedup,
+    RequestId, SendBatch, Target, codec, group, planted, token_headers, wire,
 };
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::header::HeaderMap;
 use tokio::time::Instant;
+use tokio_tungstenite::tungstenite::Message;
 use tokio_util::task::TaskTracker;
 
 use super::item::Item;
@@ -59,6 +60,8 @@ pub(super) struct ActorLink {
     pub(super) conn: ConnId,
     /// The version of the last item received from the owner.
     pub(super) received: u64,
+    /// The number of raw messages that have travelled in batches.
+    batched: u64,
     /// `None` when no further item is wanted.
     relay: Option<Membership>,
     /// Whether its token may call internal actions.
@@ -122,6 +125,7 @@ impl ActorLink {
             actor: reply.meta.actor,
             conn,
             received: 0,
+            batched: 0,
             is_trusted,
             narrowed: opening.narrowed,
             subject,
@@ -165,6 +169,49 @@ impl ActorLink {
         let mut call = self.call(CallOp::Action { name, args }, self.gateway.config.call_timeout());
         call.request.client = Some(Box::new(client));
         self.send(call)
+    }
+
+    /// Passes messages of a raw WebSocket on. Several travel as a batch of sends: the owner runs them one by one, and stops at a failure.
+    pub(super) fn run_messages(&mut self, messages: Vec<Message>) -> BoxFuture<'static, Called> {
+        let (actor, conn) = (self.actor, self.conn);
+        let op = |message: Message| CallOp::Message {
+            conn,
+            text: message.is_text(),
+            data: message.into_data().to_vec(),
+        };
+        let messages = match <[Message; 1]>::try_from(messages) {
+            Ok([only]) => return self.run(op(only)),
+            Err(several) => several,
+        };
+        let mut sends = Vec::new();
+        for message in messages {
+            self.batched += 1;
+            sends.push(BatchedSend {
+                number: self.batched,
+                op: op(message),
+                cause: None,
+            });
+        }
+        let (gateway, audience) = (self.gateway.clone(), Audience::new(self.is_trusted));
+        Box::pin(async move {
+            loop {
+                let batch = CallOp::SendBatch(SendBatch(sends.clone()));
+                let mut call = GatewayCall::new(Target::Id(actor), batch, gateway.config.call_timeout());
+                call.request.id = RequestId {
+                    session: conn.session(),
+                    seq: sends[0].number,
+                };
+                call.request.dedup = Dedup::Send;
+                let called = gateway.backend.call(call).await.into_result();
+                let reply = called.map_err(|error| audience.shown(error))?;
+                // A batch ends before a message that fails or must wait. The next one begins with it.
+                let arrived = wire::arrived_in(&reply.output);
+                if arrived >= sends.len() {
+                    return Ok(reply);
+                }
+                sends = sends.split_off(arrived);
+            }
+        })
     }
 
     /// Calls any other operation on the connection.

@@ -71,6 +71,8 @@ pub(super) struct ClientSocket {
     is_paused: bool,
     /// The next message waits until so many answers are written.
     waits_for: Option<u64>,
+    /// Bytes of unread items beyond [`ITEMS_MAX`] that may be answers to the last messages.
+    expected_bytes: u64,
     has_sent: bool,
     pub(super) wakes: Arc<Wakes>,
 }
@@ -92,6 +94,7 @@ impl ClientSocket {
             ahead_bytes: 0,
             is_paused: false,
             waits_for: None,
+            expected_bytes: 0,
             has_sent: false,
             wakes: Arc::default(),
         }
@@ -145,7 +148,31 @@ impl ClientSocket {
 
     /// Whether too many items wait for the client.
     pub(super) fn is_too_slow(&self) -> bool {
-        self.writer.is_blocked && self.writer.added.item_bytes - self.writer.written.item_bytes > ITEMS_MAX
+        let unread = self.writer.added.item_bytes - self.writer.written.item_bytes;
+        self.writer.is_blocked && unread > ITEMS_MAX + self.expected_bytes
+    }
+
+    /// Messages that were taken together may bring so many bytes of items at once. They still count for the memory of the node.
+    pub(super) fn expect_answers(&mut self, bytes: usize) {
+        self.expected_bytes = bytes as u64;
+    }
+
+    /// The next text or binary message, if it has arrived and is no longer than this. Call it only after [`ClientSocket::next`].
+    pub(super) fn take_message(&mut self, bytes_max: usize) -> Option<Message> {
+        // `Wakes` has the waker of the task.
+        let cx = &mut Context::from_waker(Waker::noop());
+        while self.ahead.is_empty() && self.input == Input::Open && self.is_idle() {
+            if self.poll_read(cx).is_pending() {
+                return None;
+            }
+        }
+        let Some((Some(Ok(next)), ..)) = self.ahead.front() else {
+            return None;
+        };
+        if next.is_close() || next.len() > bytes_max {
+            return None;
+        }
+        self.take_ahead()??.ok()
     }
 
     /// Sends all frames, and returns the next message if `reads`. Cancel safe.

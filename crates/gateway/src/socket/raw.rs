@@ -1,11 +1,11 @@
 //! Raw WebSockets: the messages have the format that the client and the actor choose.
 //!
-//! Invariant: messages reach the actor one by one, in the order in which the client sent them. The next begins when the
-//! one before it is committed.
+//! Invariant: messages reach the actor one by one, in the order in which the client sent them. None runs after one that
+//! has failed. One call is under way at a time, with all messages that have come since the last one.
 
 use std::sync::Arc;
 
-use clinch_types::{CallError, CallOp, ConnKind, code, group, limits};
+use clinch_types::{CallError, ConnKind, code, group, limits};
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use http::header::HeaderMap;
@@ -21,6 +21,10 @@ use super::wakes::Source;
 use super::{Accepted, item, wait};
 use crate::lapse::{self, Lapse};
 use crate::state::{ConnectionContext, Gateway};
+
+/// Messages of one call, and their bytes unless it has only one. Further ones wait in the socket.
+const MESSAGES_MAX: usize = 256;
+const BYTES_MAX: usize = limits::ARGS_MAX / 2;
 
 /// Opens a socket, or refuses it.
 pub(super) async fn accept<'a>(
@@ -103,13 +107,9 @@ async fn run(
                     Event::Sent => continue,
                 };
                 rate.count();
-                let (text, data) = match read {
-                    Message::Text(text) => (true, text.as_bytes().to_vec()),
-                    Message::Binary(data) => (false, data.to_vec()),
-                    _ => continue,
-                };
-                let conn = actor.conn;
-                sending = Some(actor.run(CallOp::Message { conn, text, data }));
+                if read.is_text() || read.is_binary() {
+                    sending = Some(actor.run_messages(with_followers(read, client, &mut rate)));
+                }
             }
             () = wakes.of(Source::Pings, keepalive.due()) => {
                 if !keepalive.ping(client, reads) {
@@ -118,4 +118,21 @@ async fn run(
             }
         }
     }
+}
+
+/// This message, and those behind it that have arrived already.
+fn with_followers(first: Message, client: &mut ClientSocket, rate: &mut FrameRate) -> Vec<Message> {
+    let mut bytes = first.len();
+    let mut messages = vec![first];
+    while messages.len() < MESSAGES_MAX
+        && rate.is_open()
+        && let Some(room) = BYTES_MAX.checked_sub(bytes)
+        && let Some(next) = client.take_message(room)
+    {
+        rate.count();
+        bytes += next.len();
+        messages.push(next);
+    }
+    client.expect_answers((messages.len() - 1) * limits::RAW_MESSAGE_MAX);
+    messages
 }

@@ -200,6 +200,17 @@ impl Memory {
                     .push((1, ConnItem::Message { text, data }));
                 Vec::new()
             }
+            CallOp::SendBatch(batch) => {
+                let arrived = batch.0.len() as u32;
+                for send in batch.0 {
+                    if let CallOp::Message { text, data, .. } = send.op {
+                        lock(&self.script)
+                            .items
+                            .push((1, ConnItem::Message { text, data }));
+                    }
+                }
+                clinch_types::wire::output_of_batch(arrived)
+            }
             CallOp::Inspect => {
                 let parts = [
                     ("state", record.state.clone()),
@@ -247,7 +258,6 @@ impl Memory {
             | CallOp::Sql { .. }
             | CallOp::Sends { .. }
             | CallOp::Image { .. }
-            | CallOp::SendBatch(_)
             | CallOp::Pause { .. }
             | CallOp::Sleep
             | CallOp::Restart

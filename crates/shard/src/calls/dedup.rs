@@ -255,6 +255,14 @@ impl Dedup {
         }
     }
 
+    /// Drops the answers of a session whose requests can no longer take effect.
+    pub(crate) fn forget(&mut self, session: SessionId) {
+        if let Some(entry) = self.sessions.get_mut(&session) {
+            let numbers = std::mem::take(&mut entry.done).into_keys();
+            self.garbage.extend(numbers.map(|seq| RequestId { session, seq }));
+        }
+    }
+
     /// The highest number of a session that has an answer, or 0.
     pub(crate) fn last_answered(&self, session: SessionId) -> u64 {
         let last = self

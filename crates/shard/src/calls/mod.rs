@@ -171,6 +171,11 @@ impl Calls {
         self.dedup.acknowledge(session, self.dedup.last_answered(session));
     }
 
+    /// Drops the answer to the last send of a queue, of which no send can take effect any more.
+    pub(crate) fn forget_sends(&mut self, session: SessionId) {
+        self.dedup.forget(session);
+    }
+
     /// Records the success of a send whose turn has stored nothing. It could otherwise run again after later sends.
     pub(crate) fn record_send(
         &mut self,

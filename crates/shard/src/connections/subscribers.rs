@@ -117,6 +117,13 @@ impl ConnectionTable {
         self.by_actor.contains_key(&actor)
     }
 
+    /// Bytes of the items that the gateway of a connection has not acknowledged.
+    pub(crate) fn waiting_bytes(&self, conn: ConnId) -> usize {
+        self.subscribers
+            .get(&conn)
+            .map_or(0, |subscriber| subscriber.bytes)
+    }
+
     /// The actor of a connection that has not ended.
     pub(crate) fn actor_of(&self, conn: ConnId) -> Option<ActorId> {
         let subscriber = self.subscribers.get(&conn);

@@ -29,6 +29,9 @@ use crate::{Caller, Guarded, PendingCall, Running, Work};
 /// CBOR null: the state of connections that keep none.
 pub(super) const NULL: &[u8] = &[0xf6];
 
+/// A batch of raw messages pauses while more bytes wait for their gateway. Its answers would otherwise end the connection as too slow.
+const UNFETCHED_MAX: usize = 1 << 20;
+
 /// The work that runs after the hooks have admitted the client.
 type Inside = Box<dyn FnOnce(StateArc, Arc<Turn>) -> BoxFuture<'static, Exclusive> + Send>;
 
@@ -264,6 +267,13 @@ impl Shard {
         let Some(seat) = self.host.seats().get(id, conn) else {
             return self.conn_ended(call, conn);
         };
+        if call.send.is_some() && self.connections.waiting_bytes(conn) > UNFETCHED_MAX {
+            let (shard, reason) = (
+                self.context.id,
+                "the answers to earlier messages have not left yet".into(),
+            );
+            return self.answer(call, Err(CallError::Unavailable { shard, reason }));
+        }
         let Some(activation) = self.actors.get(&id) else {
             return;
         };
@@ -444,6 +454,7 @@ impl Shard {
     /// Ends a connection that has no hook, or whose hook failed.
     pub(super) fn end_conn(&mut self, id: ActorId, call: Option<PendingCall>, conn: ConnId) {
         self.connections().drop_conn(conn, call.is_some());
+        self.calls.forget_sends(conn.session());
         self.actors.changes_beside(&self.commit, id);
         self.commit.end(id);
         self.disconnected(id, call);

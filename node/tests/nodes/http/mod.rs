@@ -7,6 +7,7 @@ mod internal;
 mod narrowed;
 mod overview;
 mod raw_http;
+mod raw_sockets;
 mod rooms;
 mod status;
 mod streams;
