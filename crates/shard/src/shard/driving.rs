@@ -215,6 +215,7 @@ impl Shard {
         self.outbox.delete_arrived(&mut self.commit);
         self.calls.clear(&mut self.commit, self.context.clock.wall());
         self.purges.weigh(&self.commit);
+        self.calls.expiry.weigh(&self.commit);
         self.exports.note(&self.commit);
         if self.commit.is_too_long() {
             Err(Fault::new("a batch is too long to be sent"))

@@ -144,6 +144,10 @@ impl Shard {
             self.purge();
         }
         self.tidy_pages();
+        let now = self.clock.steady();
+        if let Err(error) = self.calls.expiry.keep_up(&self.context, &mut self.commit, now) {
+            self.commit.unreadable(&error);
+        }
         if let Err(error) = self.copies().tend() {
             self.commit.unreadable(&error);
         }

@@ -314,6 +314,30 @@ async fn keys_follow_a_move_and_a_split() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn old_keys_are_deleted_faster_than_new_ones_are_written() {
+    const OLD: usize = 3500;
+    let engine = Engine::start(registry());
+    for number in 0..OLD {
+        engine
+            .get::<Till>("old")
+            .add()
+            .idempotency_key(number.to_string())
+            .await
+            .unwrap();
+    }
+    engine.jump_clock(26 * HOUR);
+    engine.take_over_again();
+    sleep((20 * 60 - 1) * SECOND).await;
+    while records(&engine, b'k') == OLD {
+        sleep(SECOND / 10).await;
+    }
+    assert!(records(&engine, b'k') > OLD / 2, "a tick takes one step");
+    // The clock stands still meanwhile, so there is no further tick.
+    add_many(&engine).await;
+    assert_eq!(records(&engine, b'k'), MANY as usize);
+}
+
+#[tokio::test(start_paused = true)]
 async fn keys_are_deleted_after_25_hours_whoever_owns_them() {
     let engine = Engine::start(registry());
     add_many(&engine).await;

@@ -1,4 +1,4 @@
-//! Deletes the records of idempotency keys after their time, a page in each tick.
+//! Deletes the records of idempotency keys after their time: a page in each tick, and more in step with the writes of new ones.
 
 use std::io;
 use std::time::Duration;
@@ -18,15 +18,39 @@ const PAUSE: Duration = Duration::from_secs(20 * 60);
 /// Records that one step reads, and about how many bytes.
 const STEP_MAX: usize = 1024;
 const STEP_BYTES: usize = 1 << 20;
+/// Records that a walk reads for each one that is written. At a steady rate, it then takes at most a seventh of [`KEPT_FOR`].
+const READS_PER_WRITE: usize = 8;
 
 /// How far the walk of one ownership is.
 #[derive(Default)]
 pub(crate) struct Expiry {
     begins: Option<WallMs>,
     after: Option<Bytes>,
+    /// Records by which the walk lags behind the writes.
+    owed: usize,
 }
 
 impl Expiry {
+    /// Notes the records that the batch being filled writes. Call it before the batch is cut.
+    pub(crate) fn weigh(&mut self, commit: &Commit) {
+        if self.after.is_some() {
+            let written = commit.puts().filter(|(key, _)| RecordKind::KeyedAnswer.has(key));
+            self.owed += READS_PER_WRITE * written.count();
+        }
+    }
+
+    /// Takes the steps that the writes have made due, as far as the batch has room.
+    pub(crate) fn keep_up(&mut self, context: &Context, commit: &mut Commit, now: WallMs) -> io::Result<()> {
+        while self.owed >= STEP_MAX {
+            let before = self.owed;
+            self.step(context, commit, now)?;
+            if self.owed == before {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Takes the next step. `now` is from a clock that does not jump.
     pub(crate) fn step(&mut self, context: &Context, commit: &mut Commit, now: WallMs) -> io::Result<()> {
         if now < *self.begins.get_or_insert(now.after(PAUSE)) || commit.full() {
@@ -43,8 +67,9 @@ impl Expiry {
             .page(after, limit!("keyed-expiry.step", STEP_MAX), STEP_BYTES)?;
         rows.retain(|(key, _)| kind.has(key));
         self.after = rows.last().map(|(key, _)| key.clone());
+        self.owed = self.owed.saturating_sub(rows.len());
         if rows.is_empty() {
-            self.begins = None;
+            (self.begins, self.owed) = (None, 0);
         }
         // The wall clock may have been corrected since the take-over.
         let (now, before) = (now.min(context.clock.wall()), commit.pending_bytes());
