@@ -24,16 +24,20 @@ pub(super) async fn run(replicas: Arc<LocalReplicas>) {
     if replicas.scrub_rate == 0 {
         return;
     }
+    let mut are_files_due = false;
     for pass in 1_u64.. {
         tokio::time::sleep(Duration::from_secs(
             clinch_types::limit!("scrub.pause_s", PAUSE_S) as u64,
         ))
         .await;
-        // A failure stops the node, which logs the reason.
-        if (pass.is_power_of_two() || pass.is_multiple_of(FILES_EVERY))
-            && replicas.parts.storage.check_files().is_err()
-        {
-            return;
+        are_files_due |= pass.is_power_of_two() || pass.is_multiple_of(FILES_EVERY);
+        // Checkpoints wait while the files are copied. With a large backlog, calls would wait with them.
+        if are_files_due && !replicas.parts.storage.is_backlog_large() {
+            are_files_due = false;
+            // A failure stops the node, which logs the reason.
+            if replicas.parts.storage.check_files().is_err() {
+                return;
+            }
         }
         read_log(&replicas.parts.storage, pass, replicas.scrub_rate).await;
         let shards = replicas.open_groups().into_iter().map(|(_, group)| group.reader);

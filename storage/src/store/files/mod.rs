@@ -27,7 +27,7 @@ use tokio::time::Instant;
 
 use self::database::{Database, Page, guarded, is_damage, puts};
 pub use self::engine::Engine;
-use self::file_check::FileCheck;
+use self::file_check::{Changed, FileCheck};
 use self::folder::Folder;
 use self::shrinking::Shrinking;
 use super::{KeyWrite, StateStore};
@@ -44,8 +44,9 @@ pub struct FileStore {
     database: RwLock<Option<Box<dyn Database>>>,
     /// Held during each write, flush and step of a copy.
     shrinking: Mutex<Shrinking>,
-    /// Locked before `shrinking`.
+    /// Held during a check, and while the store shrinks. Locked before `shrinking`.
     file_check: Mutex<FileCheck>,
+    changed: Changed,
     set_aside: Option<PathBuf>,
 }
 
@@ -120,6 +121,7 @@ impl FileStore {
             database: RwLock::new(Some(database)),
             shrinking: Mutex::new(Shrinking::new(bytes)),
             file_check: Mutex::default(),
+            changed: Changed::default(),
             set_aside,
         })
     }
@@ -208,6 +210,7 @@ impl StateStore for FileStore {
 
     fn apply(&self, writes: Vec<KeyWrite>) -> io::Result<()> {
         let mut shrinking = self.shrinking.lock();
+        self.changed.note(&writes);
         let growth = self.noting(self.database()?.write(&writes))?;
         shrinking.follow(&self.folder, writes, growth);
         Ok(())
@@ -224,8 +227,8 @@ impl StateStore for FileStore {
     }
 
     fn check_files(&self) -> io::Result<()> {
-        let (mut check, _no_writes) = (self.file_check.lock(), self.shrinking.lock());
-        self.noting(check.run(&self.folder, self.engine, &*self.database()?))
+        let (mut check, writes) = (self.file_check.lock(), (&self.shrinking, &self.changed));
+        self.noting(check.run(&self.folder, self.engine, &*self.database()?, writes))
     }
 
     fn bytes(&self) -> io::Result<u64> {
@@ -233,6 +236,10 @@ impl StateStore for FileStore {
     }
 
     fn shrink(&self, time: Duration) -> io::Result<()> {
+        // The caller also takes the checkpoints, so it must not wait for a check.
+        let Some(_no_check) = self.file_check.try_lock() else {
+            return Ok(());
+        };
         let begun = Instant::now();
         loop {
             let mut shrinking = self.shrinking.lock();
@@ -244,7 +251,6 @@ impl StateStore for FileStore {
                 let before = self.bytes()?;
                 shrinking.switched(self.switch_to_copy()?);
                 drop(shrinking);
-                let _no_check = self.file_check.lock();
                 self.folder.clean_up()?;
                 let (from_mib, to_mib) = (before >> 20, self.bytes()? >> 20);
                 tracing::info!(from_mib, to_mib, "the state store has given disk space back");
