@@ -54,7 +54,8 @@ pub mod internal {
         pub use clinch_shard::images::Reply;
 
         pub use crate::images::{
-            Owners, Request, export, file, import, malformed, namespace, past, replace, scratch, session,
+            ACTORS_AT_ONCE, Owners, Request, export, file, import, malformed, namespace, past, replace,
+            scratch, session,
         };
     }
 }

@@ -47,26 +47,45 @@ impl Shard {
                     commit: &mut self.commit,
                     context: &self.context,
                 };
-                fill::answer(&mut copies, &mut self.moves, id.slot(), step)?
+                let answer = fill::answer(&mut copies, &mut self.moves, id.slot(), step)?;
+                self.continue_imports();
+                answer
             }
             Target::Key {
                 namespace, name, key, ..
-            } if let Ok((ticket, step)) = codec::decode(request) => {
+            } if let Ok((ticket, step)) = codec::decode::<(u128, Step)>(request) => {
                 let name = Name {
                     namespace,
                     actor_type: name,
                     key,
                 };
-                match self.check_region(&name.namespace, region_hint, (name.slot(), name.hash()), None)? {
-                    Ok(()) => self.image_step(&name, ticket, step)?,
-                    Err(error) => Err(error),
+                let may_repeat = matches!(
+                    step,
+                    Step::Begin(_) | Step::Hold | Step::Finish(_) | Step::FinishHeld(..)
+                );
+                let (again, hash) = (may_repeat.then(|| step.clone()), name.hash());
+                let answer =
+                    match self.check_region(&name.namespace, region_hint, (name.slot(), hash), None)? {
+                        Ok(()) => self.image_step(&name, ticket, step)?,
+                        Err(error) => Err(error),
+                    };
+                if self.imports.tasks.contains_key(&hash)
+                    && let Err(error) = self.continue_import(hash)
+                {
+                    self.commit.unreadable(&error);
+                }
+                // If that has ended the wait, the command need not ask again.
+                match again {
+                    Some(step) if matches!(answer, Ok(Reply::Wait)) => {
+                        self.image_step(&name, ticket, step)?
+                    }
+                    _ => answer,
                 }
             }
             _ => Err(refused(
                 "the owner cannot read this step of an export or import: upgrade all nodes",
             )),
         };
-        self.continue_imports();
         let output =
             answer.and_then(|reply| codec::encode(&reply).map_err(|error| refused(error.to_string())));
         let reply = output.map(|output| self.reply_of(ActorId::default(), &call, output));

@@ -2,6 +2,7 @@
 //!
 //! Not here: reading and sending the records (`clinch_server::internal::images`).
 
+mod bundles;
 pub(crate) mod database;
 pub(crate) mod edit;
 pub(crate) mod export;
@@ -19,6 +20,7 @@ mod tenant;
 pub(crate) mod undo;
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -33,6 +35,7 @@ use http::Method;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
+use self::bundles::Bundles;
 use super::exit::{Failure, Outcome};
 use super::remote::Remote;
 use super::terminal::{is_confirmed, say};
@@ -47,6 +50,7 @@ struct Gateway {
     client: HttpClient,
     patience: Duration,
     rng: NodeRng,
+    bundles: Arc<Bundles>,
     /// No further import of an actor begins then.
     is_interrupted: AtomicBool,
 }
@@ -60,15 +64,16 @@ impl Gateway {
             client,
             patience: remote.timeout(),
             rng: NodeRng::new(None),
+            bundles: Arc::default(),
             is_interrupted: AtomicBool::new(false),
         })
     }
 
-    /// After Ctrl-C, lets the work finish its present actor. Ends it after a second one.
+    /// After Ctrl-C, lets the work finish its present actors. Ends it after a second one.
     async fn interruptible<T>(&self, work: impl Future<Output = Outcome<T>>) -> Outcome<Outcome<T>> {
         let twice = async {
             super::asked_to_end().await?;
-            say("finishing the present actor; Ctrl-C again exits at once");
+            say("finishing the present actors; Ctrl-C again exits at once");
             self.is_interrupted.store(true, Ordering::Relaxed);
             super::asked_to_end().await?;
             Err(Failure::failed("interrupted"))
@@ -98,6 +103,9 @@ impl Owners for Gateway {
                 ));
             }
             let message = codec::encode(request).map_err(malformed)?;
+            if let Some(answer) = self.bundles.send(&self.client, request, message.len()).await {
+                return answer;
+            }
             codec::decode(&self.client.post_bytes(request.path(), message.into()).await?).map_err(malformed)
         })
     }

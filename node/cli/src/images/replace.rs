@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clinch_shard::images::{Name, Summary};
 use clinch_types::{ActorError, ActorId, Key, code, group};
+use futures_util::future::join_all;
 
 use super::review::PendingWork;
 use super::undo::{self, Journal, UndoTo};
@@ -18,7 +19,7 @@ use crate::remote::Common;
 use crate::terminal::{print, say, table};
 use clinch_server::internal::images::export::{self, Wanted};
 use clinch_server::internal::images::import::{Image, Options};
-use clinch_server::internal::images::scratch;
+use clinch_server::internal::images::{ACTORS_AT_ONCE, scratch};
 
 /// The flags of all commands that import an image.
 #[derive(Debug, clap::Args)]
@@ -104,17 +105,7 @@ impl<'a> Import<'a> {
                 failure(error)
             })?;
         let (work, present) = (&self.args.work, self.present(&image.actors).await?);
-        let mut destroyed = Destroyed::new();
-        for actor in image.actors.iter().filter(|_| self.options.fork_as.is_none()) {
-            let name = &actor.identity.name;
-            let is_gone = present.get(name).is_none_or(|now| {
-                now.as_ref()
-                    .is_some_and(|now| now.identity.id != actor.identity.id)
-            });
-            if is_gone && let Some(left) = left::destroyed(self.gateway, actor).await {
-                destroyed.insert(name.clone(), left);
-            }
-        }
+        let destroyed = self.destroyed(&image.actors, &present).await;
         let (mut rows, mut all_left) = (Vec::new(), 0);
         let busy = work
             .review(
@@ -184,6 +175,26 @@ impl<'a> Import<'a> {
         Ok(present)
     }
 
+    async fn destroyed(&self, actors: &[Summary], present: &Present) -> Destroyed {
+        let (mut gone, mut destroyed) = (Vec::new(), Destroyed::new());
+        for actor in actors {
+            let is_gone = present.get(&actor.identity.name).is_none_or(|now| {
+                now.as_ref()
+                    .is_some_and(|now| now.identity.id != actor.identity.id)
+            });
+            if is_gone && self.options.fork_as.is_none() {
+                gone.push(actor);
+            }
+        }
+        for some in gone.chunks(ACTORS_AT_ONCE) {
+            let found = join_all(some.iter().map(|actor| left::destroyed(self.gateway, actor))).await;
+            for left in found.into_iter().flatten() {
+                destroyed.insert(left.identity.name.clone(), left);
+            }
+        }
+        destroyed
+    }
+
     async fn import(
         &self,
         mut image: Image<impl Read + Seek>,
@@ -200,14 +211,14 @@ impl<'a> Import<'a> {
         }
         let imported = async {
             // First, so that no restored actor writes to one of them.
-            if let Some(journal) = &mut journal {
+            if let Some(journal) = &journal {
                 let destroyed = tenant::destroy(self.gateway, &self.newer, journal, &mut done.destroyed);
                 Box::pin(destroyed).await?;
             }
             let imported = image.import(
                 self.gateway,
                 &self.options,
-                journal.as_mut().map(|journal| journal as _),
+                journal.as_ref().map(|journal| journal as _),
                 &mut done.actors,
             );
             imported.await.map_err(failure)
@@ -227,7 +238,13 @@ impl<'a> Import<'a> {
             }
             self.show_undo(&mut done.undo, path, &done.actors, &present)?;
         }
-        for (actor, (name, _)) in image.actors.iter().zip(&done.actors) {
+        let (imported_actors, mut first_other) = (BTreeMap::from_iter(done.actors.clone()), None);
+        for actor in &image.actors {
+            let name = &self.options.plan(actor).0;
+            if !imported_actors.contains_key(name) {
+                first_other = first_other.or(Some(&actor.identity.name));
+                continue;
+            }
             let senders = present.get(name).into_iter().flatten().chain(destroyed.get(name));
             for sender in senders.filter(|_| self.args.work.drop_pending_work) {
                 left::drop_undone(self.gateway, Some(actor), sender).await?;
@@ -238,16 +255,14 @@ impl<'a> Import<'a> {
                 left::drop_undone(self.gateway, None, sender).await?;
             }
         }
-        match (imported, done.actors.len()) {
-            (Ok(()), _) => Ok(done),
-            (Err(failed), 0) => Err(failed),
-            (Err(failed), count) => {
-                let (all, next) = (image.actors.len(), &image.actors[count].identity.name);
-                Err(failure(anyhow::anyhow!(
-                    "the first {count} of {all} actors are done, and {next} has failed: {:#}",
-                    failed.error
-                )))
-            }
+        match (imported, done.actors.len(), first_other) {
+            (Ok(()), ..) => Ok(done),
+            (Err(failed), 0, _) | (Err(failed), _, None) => Err(failed),
+            (Err(failed), count, Some(next)) => Err(failure(anyhow::anyhow!(
+                "{count} of {} actors are done, and {next} has failed: {:#}",
+                image.actors.len(),
+                failed.error
+            ))),
         }
     }
 

@@ -78,7 +78,7 @@ async fn stored_name(gateway: &Gateway, shown: Name, id: ActorId) -> Outcome<Opt
 pub(super) async fn destroy(
     gateway: &Gateway,
     actors: &[(Name, ActorId)],
-    journal: &mut Journal,
+    journal: &Journal,
     done: &mut Vec<(Name, ActorId)>,
 ) -> Outcome {
     for (name, id) in actors {
@@ -100,7 +100,7 @@ pub(super) async fn destroy(
 }
 
 /// Returns `false` if the actor has ended by itself.
-async fn destroy_one(gateway: &Gateway, name: &Name, id: ActorId, journal: &mut Journal) -> Outcome<bool> {
+async fn destroy_one(gateway: &Gateway, name: &Name, id: ActorId, journal: &Journal) -> Outcome<bool> {
     let (wanted, namespace) = (Wanted::exactly(name.clone()), percent_encode(&name.namespace));
     let pause = format!("/actors/{id}/pause?namespace={namespace}");
     match gateway.client.request(Method::POST, &pause, None).await {

@@ -1,19 +1,23 @@
 //! The files and commands that undo a replacement.
 //!
-//! While actors are replaced, the file is a *journal*: `CLINCHUN`, and for each actor the time and a length (`u64`, little-endian), an image
-//! of that length, and one more byte once the actor is replaced. In the end it becomes one image.
+//! While actors are replaced, the file is a *journal*: [`MAGIC`], and for each actor the time and a length (`u64`, little-endian), an image
+//! of that length, and a byte with its fate. In the end it becomes one image.
 //! Invariant: an actor is durable in the journal before it is replaced, and the import of a journal leaves out one that was not.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom, Write};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use clinch_backup::image::Writer;
 use clinch_shard::images::{Fold, Name, Summary, unused_version};
 use clinch_types::{Clock as _, WallMs};
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::edit::blocking;
 use super::{Gateway, NewFile};
@@ -26,7 +30,13 @@ use clinch_server::internal::images::file::Copies;
 use clinch_server::internal::images::import::{Image, Undo};
 use clinch_server::internal::images::scratch;
 
-const MAGIC: [u8; 8] = *b"CLINCHUN";
+const MAGIC: [u8; 8] = *b"CLINCHU2";
+/// That of release 0.1.3, which writes only the fate [`REPLACED`], and takes any other for that.
+const MAGIC_OLD: [u8; 8] = *b"CLINCHUN";
+/// The fates of an actor. If it is unknown or missing, the cluster tells.
+const UNKNOWN: u8 = 0;
+const REPLACED: u8 = 1;
+const NOT_REPLACED: u8 = 2;
 
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct UndoTo {
@@ -109,10 +119,57 @@ pub(crate) fn for_shell(word: &str) -> String {
 }
 
 /// See the module.
-pub(super) struct Journal {
+pub(super) struct Journal(Arc<Appender>);
+
+struct Appender {
     file: File,
-    /// The end of the last actor that is replaced.
-    end: u64,
+    /// Locked while an actor is appended.
+    appending: Mutex<()>,
+    /// The end of the last whole actor.
+    end: AtomicU64,
+    /// The same when the last sync began, unless it has failed. Locked during a sync, so that the actors that wait share the next one.
+    synced: Mutex<Option<u64>>,
+    /// Where the fates of the prepared actors are.
+    fates: Mutex<BTreeMap<Wanted, u64>>,
+}
+
+impl Appender {
+    /// Returns when the actor is durable.
+    fn append(&self, present: &Fold, actor: Wanted) -> Result<()> {
+        let mut one = scratch();
+        let mut image = Export::new(&mut one)?;
+        image.add(present, &actor)?;
+        image.finish()?;
+        let head = [SystemClock.wall().0, one.stream_position()?].map(u64::to_le_bytes);
+        one.rewind()?;
+        let earlier = self.fates.lock().remove(&actor);
+        if let Some(fate) = earlier {
+            self.file.write_all_at(&[NOT_REPLACED], fate)?;
+        }
+        let (mut file, appending) = (&self.file, self.appending.lock());
+        // A write that has failed may have left a part of its actor.
+        let start = self.end.load(Ordering::SeqCst);
+        if file.stream_position()? != start {
+            file.set_len(start)?;
+            file.seek(SeekFrom::Start(start))?;
+        }
+        std::io::copy(
+            &mut head.as_flattened().chain(one).chain(&[UNKNOWN][..]),
+            &mut file,
+        )?;
+        let end = file.stream_position()?;
+        self.end.store(end, Ordering::SeqCst);
+        drop(appending);
+        self.fates.lock().insert(actor, end - 1);
+        let mut synced = self.synced.lock();
+        if (*synced).context("an earlier sync of the undo file has failed")? < end {
+            let written = self.end.load(Ordering::SeqCst);
+            *synced = None;
+            file.sync_all()?;
+            *synced = Some(written);
+        }
+        Ok(())
+    }
 }
 
 impl Journal {
@@ -121,15 +178,18 @@ impl Journal {
         new.file.write_all(&MAGIC)?;
         let file = new.file.as_file().try_clone()?;
         new.keep()?;
-        Ok(Self {
+        Ok(Self(Arc::new(Appender {
             file,
-            end: MAGIC.len() as u64,
-        })
+            appending: Mutex::default(),
+            end: AtomicU64::new(MAGIC.len() as u64),
+            synced: Mutex::new(Some(0)),
+            fates: Mutex::default(),
+        })))
     }
 
     pub(super) fn is_in(file: &File) -> bool {
         let mut magic = [0; 8];
-        file.read_exact_at(&mut magic, 0).is_ok() && magic == MAGIC
+        file.read_exact_at(&mut magic, 0).is_ok() && [MAGIC, MAGIC_OLD].contains(&magic)
     }
 
     /// Writes the image of the actors that were replaced.
@@ -143,9 +203,11 @@ impl Journal {
             if std::io::copy(&mut (&file).take(bytes), &mut one)? < bytes {
                 break;
             }
-            let is_certain = file.read(&mut [0])? == 1;
+            let mut fate = Vec::new();
+            (&file).take(1).read_to_end(&mut fate)?;
             if let Some(actor) = Image::open(&mut one)?.actors.first()
-                && (is_certain || was_replaced(gateway, actor, WallMs(time)).await?)
+                && fate != [NOT_REPLACED]
+                && (fate == [REPLACED] || was_replaced(gateway, actor, WallMs(time)).await?)
             {
                 Copies::new(one)?.write(&mut all, |_, _| Ok(()))?;
             }
@@ -172,31 +234,22 @@ async fn was_replaced(gateway: &Gateway, old: &Summary, at: WallMs) -> Result<bo
 }
 
 impl Undo for Journal {
-    fn prepare<'a>(&'a mut self, present: Fold, actor: &'a Wanted) -> BoxFuture<'a, Result<Fold>> {
-        let (file, end, actor) = (self.file.try_clone(), self.end, actor.clone());
+    fn prepare<'a>(&'a self, present: Fold, actor: &'a Wanted) -> BoxFuture<'a, Result<Fold>> {
+        let (journal, actor) = (self.0.clone(), actor.clone());
         Box::pin(blocking(move || {
-            let (mut file, mut one) = (file?, scratch());
-            let mut image = Export::new(&mut one)?;
-            image.add(&present, &actor)?;
-            image.finish()?;
-            file.set_len(end)?;
-            file.seek(SeekFrom::Start(end))?;
-            file.write_all(
-                [SystemClock.wall().0, one.stream_position()?]
-                    .map(u64::to_le_bytes)
-                    .as_flattened(),
-            )?;
-            one.rewind()?;
-            std::io::copy(&mut one, &mut file)?;
-            file.sync_all()?;
-            Ok(present)
+            journal.append(&present, actor).map(|()| present)
         }))
     }
 
-    fn keep(&mut self, _: &Fold, _: &Wanted, is_certain: bool) -> Result<()> {
+    fn keep(&self, _: &Fold, actor: &Wanted, is_certain: bool) -> Result<()> {
+        let fate = self
+            .0
+            .fates
+            .lock()
+            .remove(actor)
+            .context("the actor is not in the journal")?;
         if is_certain {
-            self.file.write_all(&[1])?;
-            self.end = self.file.stream_position()?;
+            self.0.file.write_all_at(&[REPLACED], fate)?;
         }
         Ok(())
     }

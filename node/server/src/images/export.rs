@@ -12,10 +12,11 @@ use clinch_membership::ClusterState;
 use clinch_shard::images::{Fold, Folded, Name, Reply, ShardMark, Step};
 use clinch_types::{ActorId, ShardId, hosted};
 use futures_util::TryStreamExt as _;
+use futures_util::future::join_all;
 
-use super::Owners;
 use super::file::write_actor;
 use super::session::{ATTEMPTS, Session};
+use super::{ACTORS_AT_ONCE, Owners, SMALL_BYTES};
 
 /// An actor to export: the stored names that it may have. If several actors have them, the newest is meant.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -172,6 +173,16 @@ pub async fn from_backup(
     export.finish()
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{name} has at least {bytes} bytes, at most {bytes_max} are allowed here: `clinch actors fork` has no limit"
+)]
+struct TooLarge {
+    name: Name,
+    bytes: usize,
+    bytes_max: usize,
+}
+
 /// Fails for an actor of which more than `bytes_max` must be read.
 pub async fn live(
     owners: &dyn Owners,
@@ -180,8 +191,26 @@ pub async fn live(
     out: &mut (dyn Write + Send),
 ) -> Result<LeftOut> {
     let mut export = Export::new(out)?;
-    for wanted in wanted {
-        export.add(&fold_live(owners, wanted, bytes_max).await?, wanted)?;
+    for some in wanted.chunks(ACTORS_AT_ONCE) {
+        let shared_max = if some.len() == 1 {
+            bytes_max
+        } else {
+            bytes_max.min(SMALL_BYTES)
+        };
+        let mut reads = Vec::new();
+        for wanted in some {
+            reads.push(fold_live(owners, wanted, shared_max));
+        }
+        let folds = join_all(reads).await;
+        for (wanted, fold) in some.iter().zip(folds) {
+            let is_large = shared_max < bytes_max && fold.as_ref().is_err_and(|error| error.is::<TooLarge>());
+            // A large actor is read alone, because its owner keeps its writes meanwhile.
+            let fold = match is_large {
+                true => fold_live(owners, wanted, bytes_max).await?,
+                false => fold?,
+            };
+            export.add(&fold, wanted)?;
+        }
     }
     export.finish()
 }
@@ -209,9 +238,13 @@ async fn read(owners: &dyn Owners, name: &Name, bytes_max: usize, fold: &mut Fol
             }
             if bytes > bytes_max {
                 session.cancel().await;
-                bail!(
-                    "{name} has at least {bytes} bytes, at most {bytes_max} are allowed here: `clinch actors fork` has no limit"
-                );
+                let name = name.clone();
+                return Err(TooLarge {
+                    name,
+                    bytes,
+                    bytes_max,
+                }
+                .into());
             }
             if is_last {
                 return Ok(fold.end_shard()?);

@@ -22,6 +22,7 @@ use clinch_types::{ActorError, RegionId, Slot, Version, code, codec, group};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
+const STEP_PATH: &str = "/cluster/images/step";
 /// The first and the longest pause before a step is repeated.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
@@ -29,6 +30,10 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 const PART_BYTES: usize = 512 << 10;
 /// What each row counts beyond its length.
 const ROW_BYTES: usize = 128;
+/// Small actors that are read or imported at once, so that their steps share commits.
+pub const ACTORS_AT_ONCE: usize = 32;
+/// Bytes of rows up to which an actor is small.
+const SMALL_BYTES: usize = 256 << 10;
 /// Bytes up to which a temporary file is in memory.
 const IN_MEMORY_MAX: usize = 16 << 20;
 
@@ -56,6 +61,8 @@ pub enum Request {
     Shards(String),
     /// A step for one of these shards.
     InShard((RegionId, Slot), Fill),
+    /// Several [`Request::Actor`] that are not audited → the reply or the error of each. Release 0.1.3 refuses it.
+    Bundle(Vec<(Name, u128, Step)>),
 }
 
 /// What the cluster must know of the image of a namespace.
@@ -84,10 +91,15 @@ impl Request {
             | Self::Stop(_)
             | Self::Advance(..)
             | Self::Open(..) => "/cluster/images/import",
-            Self::Actor { .. } | Self::Fill(..) | Self::Shards(_) | Self::InShard(..) => {
-                "/cluster/images/step"
+            Self::Actor { .. } | Self::Fill(..) | Self::Shards(_) | Self::InShard(..) | Self::Bundle(_) => {
+                STEP_PATH
             }
         }
+    }
+
+    /// Whether it leaves an audit line.
+    pub fn is_audited(&self) -> bool {
+        self.path() != STEP_PATH
     }
 
     /// Repeats it until it is done or refused.

@@ -6,6 +6,7 @@ use anyhow::Result;
 use clinch_backup::{Archive, Manifest};
 use clinch_shard::images::Name;
 use clinch_types::Key;
+use parking_lot::Mutex;
 
 use crate::Node;
 use crate::images::export::{self, Export, Wanted};
@@ -42,16 +43,14 @@ impl Node {
             },
             Vec::new(),
         );
-        let (mut image, mut undo) = (Image::open(Cursor::new(image))?, Export::new(&mut file)?);
+        let (mut image, undo) = (
+            Image::open(Cursor::new(image))?,
+            Mutex::new(Export::new(&mut file)?),
+        );
         image
-            .import(
-                self.owners_of_images(),
-                &options,
-                Some(&mut undo),
-                &mut Vec::new(),
-            )
+            .import(self.owners_of_images(), &options, Some(&undo), &mut Vec::new())
             .await?;
-        undo.finish()?;
+        undo.into_inner().finish()?;
         Ok(file)
     }
 

@@ -100,20 +100,31 @@ fn default_namespace_goes_back_with_one_command_which_can_be_undone() {
 }
 
 #[test]
-fn undo_of_a_killed_import_touches_only_the_replaced_actors() {
+fn actors_of_an_import_share_commits_and_the_undo_of_a_killed_one_touches_only_the_replaced() {
+    const ACTORS: u64 = 200;
     let site = Site::new();
     let add = |by: u32| {
-        Vec::from_iter((0..40).map(|key| {
-            let query = "rvt-namespace=default&rvt-method=getOrCreate&rvt-runner=default";
-            let url = format!(
-                "{}/gateway/counter/action/increment?{query}&rvt-key={key}",
-                site.gateway
-            );
-            serde_json::from_str::<Value>(&curl(&[&url, "-d", &json!({ "args": [by] }).to_string()]).1)
-                .unwrap()["output"]
+        let query = "rvt-namespace=default&rvt-method=getOrCreate&rvt-runner=default";
+        let url = format!(
+            "{}/gateway/counter/action/increment?{query}&rvt-key=[1-{ACTORS}]",
+            site.gateway
+        );
+        let (_, bodies) = curl(&[&url, "-d", &json!({ "args": [by] }).to_string()]);
+        let output = |body: &str| {
+            serde_json::from_str::<Value>(body).unwrap()["output"]
                 .as_u64()
                 .unwrap()
-        }))
+        };
+        Vec::from_iter(bodies.split("\n200").map(output))
+    };
+    let commits = || {
+        let (_, metrics) = curl(&[&format!("{}/metrics", site.gateway)]);
+        let counts = metrics
+            .lines()
+            .filter(|line| line.starts_with("clinch_shard_batch_turns_count"));
+        counts
+            .map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap())
+            .sum::<u64>()
     };
     add(1);
     site.write("list", site.output("actors find counter --json", 0).stdout);
@@ -131,7 +142,9 @@ fn undo_of_a_killed_import_touches_only_the_replaced_actors() {
         &site.gateway,
     ]);
     let mut command = command.stderr(std::process::Stdio::null()).spawn().unwrap();
-    while std::fs::metadata(&undo).map_or(0, |file| file.len()) < 500 {
+    // An actor begins only when all but 31 of those before it are replaced.
+    let saved = |journal: Vec<u8>| journal.windows(8).filter(|bytes| *bytes == b"CLINCHIM").count();
+    while std::fs::read(&undo).map_or(0, saved) <= 32 {
         assert!(command.try_wait().unwrap().is_none());
         std::thread::yield_now();
     }
@@ -143,6 +156,15 @@ fn undo_of_a_killed_import_touches_only_the_replaced_actors() {
         add(0),
         Vec::from_iter(before.iter().map(|count| if *count == 101 { 11 } else { 111 }))
     );
+
+    let before = commits();
+    site.json("import image --replace");
+    let commits = commits() - before;
+    assert!(
+        (1..2 * ACTORS).contains(&commits),
+        "an actor alone takes three: {commits}"
+    );
+    assert_eq!(add(0), [1; ACTORS as usize]);
 }
 
 #[test]

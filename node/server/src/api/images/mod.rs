@@ -50,9 +50,32 @@ pub(super) async fn answer(node: &NodeBackend, http: &RouteRequest) -> Result<By
         }
         Request::Open(namespace, _) => http.audit(format!("opened={namespace}")),
         Request::Fill(..) | Request::Shards(_) | Request::InShard(..) => {}
+        Request::Bundle(steps) => return answer_bundle(node, steps).await,
     }
     let reply = codec::encode(&node.send(&request).await?);
     Ok(reply.map_err(|error| invalid(error.to_string()))?.into())
+}
+
+async fn answer_bundle(node: &NodeBackend, steps: &[(Name, u128, Step)]) -> Result<Bytes, ActorError> {
+    let mut requests = Vec::new();
+    for (name, ticket, step) in steps {
+        requests.push(Request::Actor {
+            name: name.clone(),
+            ticket: *ticket,
+            step: step.clone(),
+        });
+    }
+    if requests.iter().any(Request::is_audited) {
+        return Err(invalid(
+            "the first step of an export or import needs a request of its own".into(),
+        ));
+    }
+    let mut answers = Vec::new();
+    for request in &requests {
+        answers.push(node.send(request));
+    }
+    let answers = codec::encode(&futures_util::future::join_all(answers).await);
+    Ok(answers.map_err(|error| invalid(error.to_string()))?.into())
 }
 
 impl Owners for NodeBackend {
@@ -73,6 +96,7 @@ async fn pass_on(node: &NodeBackend, request: &Request) -> Result<Reply, CallErr
     node.until_formed(STEP_MAX).await?;
     match request {
         Request::Actor { name, ticket, step } => ask_owner(node, name, *ticket, step).await,
+        Request::Bundle(_) => Err(invalid("a bundle has no single reply".into()).into()),
         Request::Close(closing) => namespace::close(node, closing).await,
         Request::Stop(closing) => namespace::replace(node, closing, None).await,
         Request::Advance(closing, after) => namespace::replace(node, closing, Some(*after)).await,
