@@ -101,6 +101,25 @@ async fn switch_and_unpinning_keep_writes_ids_and_answers() {
     );
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn switch_is_refused_while_a_pool_has_no_runner_in_the_new_home() {
+    let (world, eu, _) = two_regions_with(counters()).await;
+    world
+        .request("PUT", "/namespaces/default/copy", &json!({ "region": "us" }))
+        .await;
+    let (status, answer) = world
+        .request("PUT", "/pools/mail?namespace=default", &json!({ "normal": {} }))
+        .await;
+    assert_eq!(status, 200, "{answer}");
+    let (status, answer) = world.request("PUT", SWITCH, &json!({ "to": "us" })).await;
+    assert!(
+        status == 400 && answer.to_string().contains("no runner for pool mail"),
+        "{answer}"
+    );
+    assert_eq!(world.request("GET", SWITCH, &Value::Null).await.1["step"], 0);
+    assert_eq!(increment(&eu, "served").await, 1);
+}
+
 /// Both nodes of the fixture were killed while `default` was being taken over by `us`.
 #[tokio::test(flavor = "multi_thread")]
 async fn switch_that_a_release_has_stored_goes_on() {

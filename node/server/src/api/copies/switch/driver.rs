@@ -15,7 +15,7 @@ use futures_util::future::try_join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{command, name_of};
+use super::{command, name_of, readiness};
 use crate::api::copies::promoted::Promoted;
 use crate::api::{NodeBackend, invalid};
 use crate::replicas::copies::switch::Stepped;
@@ -122,8 +122,13 @@ impl<'a> Stage<'a> {
     async fn finish(&self) -> Result<(), ActorError> {
         let entries = self.confirm().await?;
         match self.switch.stage {
-            // An actor may have left one shard after another has answered. Now no move begins any more.
-            SwitchStage::Preparing => self.await_copy(&self.confirm().await?).await?,
+            SwitchStage::Preparing => {
+                // A disk may have filled, or a runner left, while slow actions ended.
+                let shards = &self.shards;
+                readiness::check(self.node, &shards.state, &shards.namespace, shards.home).await?;
+                // An actor may have left one shard after another has answered. Now no move begins any more.
+                self.await_copy(&self.confirm().await?).await?;
+            }
             SwitchStage::Closing => self.await_copy(&entries).await?,
             SwitchStage::Clearing => self.discard().await?,
             SwitchStage::Granting | SwitchStage::Sealing => {

@@ -1,8 +1,9 @@
 //! Begins, shows and cancels the switch of a namespace to its copy, and its unpinning.
 //!
-//! Not here: the rules (`clinch-membership`), taking it through its stages (`driver`).
+//! Not here: the rules (`clinch-membership`), what the new home needs (`readiness`), taking it through its stages (`driver`).
 
 mod driver;
+mod readiness;
 
 use clinch_gateway::RouteRequest;
 use clinch_membership::{ClusterState, Command, SwitchAction, SwitchCommand, Switches};
@@ -78,6 +79,9 @@ pub(crate) async fn begin(node: &NodeBackend, request: &RouteRequest) -> Result<
             return Err(invalid(format!(
                 "nothing was changed: {problem}. Start those nodes. For a region that is lost, see `clinch regions promote`"
             )));
+        }
+        if let Some(to) = to {
+            readiness::check(node, &state, &namespace, to).await?;
         }
         node.record(command).await?;
     }
