@@ -504,6 +504,7 @@ impl Backend for NodeBackend {
                 self.releases.learn(state.as_deref(), &self.transport),
                 self.health.ask_far(state.as_deref(), &self.transport),
                 self.learn_owners(),
+                status::switches::learn(self),
                 status::cannot_wake::learn(self),
                 status::views::learn(self),
                 self.control.glance(),

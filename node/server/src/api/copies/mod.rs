@@ -126,7 +126,7 @@ impl NodeBackend {
         join_all(asked).await.into_iter().flatten().flatten().collect()
     }
 
-    async fn ages_of(&self, node: NodeId) -> anyhow::Result<Vec<CopyAge>> {
+    pub(super) async fn ages_of(&self, node: NodeId) -> anyhow::Result<Vec<CopyAge>> {
         let asked = self
             .transport
             .call(node, Class::Control, kinds::COPY_AGES, Bytes::new(), ASK_MAX);

@@ -39,6 +39,11 @@ pub struct ClusterStatus {
     pub regions: Vec<RegionStatus>,
     pub control: ControlStatus,
     pub split: Option<SplitStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub switch: Option<SwitchUnderWay>,
+    /// The namespaces whose new home still writes its copy as ordinary records.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub taking_over: Vec<String>,
     pub backup: Option<BackupStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub automatic_backup: Option<AutomaticBackup>,
@@ -243,6 +248,17 @@ pub struct ControlStatus {
 pub struct SplitStatus {
     pub from: ShardId,
     pub to: ShardId,
+}
+
+/// A namespace that changes its regions.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SwitchUnderWay {
+    pub namespace: String,
+    pub from: String,
+    /// `None` if it is being unpinned.
+    pub to: Option<String>,
+    pub stage: String,
 }
 
 /// The backups that the cluster takes itself.

@@ -11,6 +11,7 @@ pub mod notes;
 mod releases;
 mod report;
 mod stopping;
+pub(super) mod switches;
 mod traffic;
 pub(super) mod views;
 
@@ -55,6 +56,7 @@ pub(crate) struct Others {
     stuck: BTreeSet<u32>,
     cannot_wake: CannotWake,
     paused: CannotWake,
+    taking_over: Vec<String>,
     troubles: clinch_actor::trouble::Report,
     views: Vec<clinch_types::view::ViewStatus>,
 }

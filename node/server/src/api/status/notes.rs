@@ -89,6 +89,7 @@ pub(crate) fn listed(cluster: &ClusterStatus) -> Vec<Note> {
     notes.extend(of_machines(cluster));
     notes.extend(lacking(cluster));
     notes.extend(split(cluster));
+    notes.extend(super::switches::of_switches(cluster));
     notes.extend(of_certificates(cluster));
     notes.extend(cannot_wake(cluster));
     notes.extend(of_actors(cluster));

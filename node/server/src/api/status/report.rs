@@ -19,6 +19,7 @@ impl NodeBackend {
         let lacking = self.raft.doubts().nodes().into_iter().collect();
         let cannot_wake = self.others.lock().cannot_wake.clone();
         let paused = self.others.lock().paused.clone();
+        let taking_over = self.others.lock().taking_over.clone();
         let troubles = self.others.lock().troubles.clone();
         let views = self.others.lock().views.clone();
         Some(ClusterStatus {
@@ -42,6 +43,8 @@ impl NodeBackend {
                 from: split.from,
                 to: split.to,
             }),
+            switch: super::switches::under_way(state),
+            taking_over,
             backup: state.last_backup.map(|at| BackupStatus { at }),
             automatic_backup: backup::setting::seen(self, state),
             restore: backup::restore_seen(state),

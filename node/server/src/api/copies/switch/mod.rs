@@ -119,7 +119,7 @@ fn command(node: &NodeBackend, namespace: &str, after: u64, action: SwitchAction
     })
 }
 
-fn name_of(stage: SwitchStage) -> &'static str {
+pub(crate) fn name_of(stage: SwitchStage) -> &'static str {
     match stage {
         SwitchStage::Preparing => "preparing",
         SwitchStage::Closing => "closing",
