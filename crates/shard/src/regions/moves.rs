@@ -14,7 +14,7 @@ use clinch_types::{ActorId, CallReply, Epoch, RegionId, RequestId, ShardId, Slot
 use tokio::time::Instant;
 
 use crate::PendingCall;
-use crate::calls::epochs::Epochs;
+use crate::calls::epochs::{EpochOffsets, Epochs};
 use crate::store::commit::Commit;
 use crate::store::keyed;
 use crate::store::keys::{self, ActorRecord, DedupRecord, KeyHash};
@@ -111,8 +111,7 @@ pub(crate) struct Moves {
     pub(crate) incoming: BTreeMap<ActorId, IncomingMove>,
     /// Actors that are created here only to take the answers for their idempotency keys to this other region.
     pub(crate) after_creation: BTreeMap<ActorId, RegionId>,
-    /// For actors from other regions: the actor's epoch minus the shard's.
-    pub(crate) epoch_offsets: BTreeMap<ActorId, u64>,
+    pub(crate) epoch_offsets: EpochOffsets,
     /// The actors that have just left, oldest first. A list may have asked their new region before they came.
     moved_away: VecDeque<MovedAway>,
 }
@@ -139,10 +138,6 @@ impl Moves {
         self.moved_away
             .iter()
             .filter(|moved_away| moved_away.at.elapsed() < LISTED_FOR)
-    }
-
-    pub(crate) fn epoch_offset_of(&self, id: ActorId) -> u64 {
-        self.epoch_offsets.get(&id).copied().unwrap_or(0)
     }
 
     /// Whether an actor must not wake, because its records are under way.

@@ -497,7 +497,7 @@ impl Shard {
             region: self.context.region,
             shard: self.context.id,
             created,
-            ahead: self.moves.epoch_offset_of(id),
+            ahead: self.moves.epoch_offsets.of(id),
         })
     }
 

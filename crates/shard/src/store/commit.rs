@@ -127,6 +127,11 @@ impl Commit {
         &self.store
     }
 
+    /// The same, for a part of the shard that keeps it.
+    pub(crate) fn shared_store(&self) -> Arc<Provisional> {
+        self.store.clone()
+    }
+
     /// The value of a key, as the last executed turn has left it.
     pub(crate) fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
         self.store.get(key)

@@ -103,6 +103,9 @@ pub(crate) fn actor(context: &Context, by: By, pushes: bool) -> Option<()> {
     };
     let actor_type = context.registry.get(&record(store, id)?.name)?;
     state(id, get)?;
+    if (context.regions)().are_several() {
+        get(keys::epoch_offset(id));
+    }
     if actor_type.schema().is_some() {
         get(keys::with_id(RecordKind::PageHead, id, &[]));
     }

@@ -179,9 +179,7 @@ impl Shard {
         // The epochs of an actor grow with each owner, also over regions. A copy takes this record only after that of the actor.
         let epoch_offset = moved.epoch.0.saturating_add(1).saturating_sub(self.epoch.0);
         if epoch_offset > 0 {
-            self.moves.epoch_offsets.insert(id, epoch_offset);
-            self.commit
-                .put_encoded(keys::epoch_offset(id), codec::encode(&epoch_offset), "an epoch");
+            self.moves.epoch_offsets.set(&mut self.commit, id, epoch_offset);
         }
         for (request, record) in moved.answers {
             self.calls.take_answer(&mut self.commit, request, record, now);
@@ -196,9 +194,7 @@ impl Shard {
 
     /// The actor leaves, or is destroyed.
     pub(in crate::shard) fn forget_epoch_offset(&mut self, id: ActorId) {
-        if self.moves.epoch_offsets.remove(&id).is_some() {
-            self.commit.delete(keys::epoch_offset(id));
-        }
+        self.moves.epoch_offsets.forget(&mut self.commit, id);
     }
 
     /// The region to which an actor has moved.

@@ -16,6 +16,7 @@ use clinch_types::{
 };
 use tokio::time::Instant;
 
+use crate::calls::epochs::EpochOffsets;
 use crate::connections::moves::conn_rows;
 use crate::regions::homes::put_grant;
 use crate::regions::moves::{
@@ -51,12 +52,7 @@ impl Shard {
             let moved: MovedRecords = codec::decode(&value).map_err(io::Error::other)?;
             self.track_move_in(id, moved.generation);
         }
-        for (key, value) in self.commit.scan_all(RecordKind::EpochOffset)? {
-            let epoch_offset = codec::decode(&value).map_err(io::Error::other)?;
-            self.moves
-                .epoch_offsets
-                .insert(keys::parse_actor(&key)?, epoch_offset);
-        }
+        self.moves.epoch_offsets = EpochOffsets::load(&self.commit)?;
         Ok(())
     }
 
