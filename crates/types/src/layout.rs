@@ -20,6 +20,7 @@ pub const OFF_BEFORE_NEWEST: &[&str] = &[
     "undoing of the losers of races",
     "refusal of plain runners",
     "views",
+    "switches and promotions whose pause does not grow with the data",
     "listing of failed schedules",
     "expiry of failed sends",
 ];

@@ -110,7 +110,7 @@ impl Rehearsal<'_> {
             self.sim.now() + RECOVERY_MAX * 2,
         );
         let stages = if to.is_some() {
-            &["preparing", "closing", "closing", "clearing"][..]
+            &["preparing", "closing", "closing", "clearing", "clearing"][..]
         } else {
             &["granting", "sealing"]
         };
@@ -125,7 +125,9 @@ impl Rehearsal<'_> {
                     return Ok(());
                 }
                 if strikes_in.take_if(|stage| status["stage"] == **stage).is_some() {
-                    (0..self.rng.random_range(0..5)).try_for_each(|_| self.step())?;
+                    // The new home serves from its copy for some seconds, if the limit `promote.step` is low.
+                    let most = if status["stage"] == "clearing" { 25 } else { 5 };
+                    (0..self.rng.random_range(0..most)).try_for_each(|_| self.step())?;
                     self.strike()?;
                 }
             }

@@ -122,7 +122,7 @@ pub(crate) struct Cleared {
 }
 
 impl Dedup {
-    /// Loads a record of an earlier owner. Its window begins anew. Call it once per stored record, in the order of the keys.
+    /// Loads a record of an earlier owner. Its window begins anew. Call it once per stored record.
     pub(crate) fn load(&mut self, request: RequestId, record: DedupRecord, now: WallMs) {
         let session = self.sessions.entry(request.session).or_default();
         session.used = session.used.max(now);

@@ -32,7 +32,8 @@ pub(crate) struct EpochOffsets {
 impl EpochOffsets {
     pub(crate) fn load(commit: &Commit) -> io::Result<Self> {
         let all = Prefix::of_kind(RecordKind::EpochOffset);
-        let has_some = !commit.scan(all.start(), all.end(), 1)?.is_empty();
+        let has_some =
+            commit.store().inheritance().is_some() || !commit.scan(all.start(), all.end(), 1)?.is_empty();
         Ok(Self {
             store: has_some.then(|| commit.shared_store()),
             known: Mutex::default(),

@@ -4,7 +4,7 @@
 //! the pending call and is not executed.
 //! The folder also has the tables of recorded answers (`dedup`) and of rejected queue messages (`rejections`), where answers go (`reply`),
 //! the epochs that they name (`epochs`), idempotency keys (`keyed`), what a rerun must not repeat (`named`, `unfinished`, `reruns`), and reads that need no turn (`stale`).
-//! `not_hosted` has what TypeScript actors refuse.
+//! `not_hosted` has what TypeScript actors refuse, and `recall` reads the answers of a promoted copy.
 //! Not here: finding the actor of a call (`crate::shard::admission`).
 
 pub(crate) mod dedup;
@@ -12,6 +12,7 @@ pub(crate) mod epochs;
 pub(crate) mod keyed;
 pub(crate) mod named;
 pub(crate) mod not_hosted;
+mod recall;
 pub(crate) mod rejections;
 pub(crate) mod reply;
 pub(crate) mod reruns;
@@ -83,7 +84,7 @@ impl Calls {
             io::Error::new(io::ErrorKind::InvalidData, format!("{what}: {error}"))
         };
         let mut records = 0;
-        for (key, value) in commit.scan_all(RecordKind::Answer)? {
+        for (key, value) in commit.store().scan_all(RecordKind::Answer.prefix())? {
             if planted!("dedup-not-durable") {
                 break;
             }
@@ -108,6 +109,7 @@ impl Calls {
             records += 1;
         }
         self.dedup.loaded();
+        self.recall_named(commit)?;
         for (key, value) in commit.scan_all(RecordKind::Rejection)? {
             let request = keys::parse_rejection(&key).ok_or_else(|| bad("rejection", &"malformed key"))?;
             let record = codec::decode(&value).map_err(|e| bad("rejection", &e))?;

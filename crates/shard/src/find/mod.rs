@@ -38,6 +38,7 @@ use crate::{Context, RemoteCaller, ReplyTo};
 pub(crate) fn refusal(serving: &Serving<'_>, namespace: &str) -> Option<CallError> {
     serving
         .not_served(namespace)
+        .or_else(|| serving.awaits_records(namespace))
         .map(|error| match wire::redirect_in(&error) {
             // A position in this region means nothing in another one.
             Some(_) => CallError::Unavailable {

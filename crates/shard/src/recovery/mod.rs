@@ -18,6 +18,7 @@ pub use self::claims::{Claims, ClaimsPage};
 use crate::connections::records::ConnRecord;
 use crate::images::generations::end_generations;
 use crate::images::versions::above_lost;
+use crate::regions::copies::Inheritance;
 use crate::regions::moves::MovedRecords;
 use crate::split::slots::Given;
 use crate::store::commit::Commit;
@@ -42,7 +43,9 @@ impl Rewrite {
     /// `slots` are those of the shard.
     pub fn new(slots: SlotSet, claims: Option<Claims>, now: WallMs) -> Self {
         let kinds = [RecordKind::State, RecordKind::Connection, RecordKind::MoveIn];
-        let walks = kinds.map(|kind| Bytes::from_static(kind.prefix())).to_vec();
+        let mut walks = kinds.map(|kind| Bytes::from_static(kind.prefix())).to_vec();
+        // First the states that are served from a promoted copy leave it.
+        walks.push(keys::copied(RecordKind::State.prefix()).into());
         Self {
             slots: Some(slots),
             claims,
@@ -57,6 +60,8 @@ impl Rewrite {
     /// When the store cannot be read.
     pub fn next_batch(&mut self, reader: &GroupReader) -> io::Result<Option<Batch>> {
         let mut commit = Commit::new(Arc::default(), Arc::new(Provisional::new(reader.clone())));
+        Inheritance::attach(commit.store(), reader)?;
+        let inheritance = commit.store().inheritance().cloned();
         if let Some(slots) = self.slots.take() {
             let mut given = Given::load(reader)?;
             given
@@ -71,10 +76,18 @@ impl Rewrite {
         while !commit.has_pending()
             && let Some(after) = self.walks.pop()
         {
+            let is_copy = RecordKind::Copy.has(&after);
+            if is_copy && inheritance.is_none() {
+                continue;
+            }
             let mut rows = reader.page(&after, STEP_MAX, STEP_BYTES)?;
-            rows.retain(|(key, _)| key.first() == after.first());
+            rows.retain(|(key, _)| key.starts_with(&after[..=usize::from(is_copy)]));
             self.walks.extend(rows.last().map(|(key, _)| key.clone()));
             for (key, value) in rows {
+                if is_copy && let Some(inheritance) = &inheritance {
+                    inheritance.take(&mut commit, &key[1..])?;
+                    continue;
+                }
                 let Some(value) = self.changed(&key, &value) else {
                     continue;
                 };

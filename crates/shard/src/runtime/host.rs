@@ -273,10 +273,14 @@ impl Host for ShardHost {
             Prefix::of(records::queue_of(actor, queue)),
         );
         let (start, end) = (Bound::Included(&first[..]), range.end());
-        let rows = if committed {
-            self.context.reader.scan(start, end, limit, false)
-        } else {
+        let rows = if !committed {
             self.provisional.scan(start, end, limit, false)
+        } else if let Some(inheritance) = self.provisional.inheritance() {
+            let applied = Provisional::new(self.context.reader.clone());
+            applied.inherit(inheritance.clone());
+            applied.scan(start, end, limit, false)
+        } else {
+            self.context.reader.scan(start, end, limit, false)
         };
         let mut messages = Vec::new();
         for (key, value) in rows.map_err(Error::internal)? {

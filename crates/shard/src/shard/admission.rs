@@ -160,6 +160,11 @@ impl Shard {
         if let Err(error) = request.check() {
             return reply.send(Err(error.into()));
         }
+        if self.commit.store().inheritance().is_some()
+            && let Err(error) = self.calls.recall_for(&self.commit, &request, self.clock.steady())
+        {
+            return self.commit.unreadable(&error);
+        }
         if let Some(send) = request.id_of_send() {
             if let CallOp::SendBatch(SendBatch(sends)) = &mut request.op {
                 let sends = std::mem::take(sends);

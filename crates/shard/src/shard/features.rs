@@ -91,7 +91,7 @@ impl Shard {
             commit: &mut self.commit,
             context: &self.context,
         };
-        copies.tick(&mut self.moves);
+        copies.tick(&mut self.moves, &mut self.calls);
         switching::follow(self, was_draining);
     }
 

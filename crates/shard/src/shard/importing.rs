@@ -51,6 +51,11 @@ impl Shard {
                 self.continue_imports();
                 answer
             }
+            Target::Key { ref namespace, .. }
+                if let Some(error) = self.serving().awaits_records(namespace) =>
+            {
+                Err(error)
+            }
             Target::Key {
                 namespace, name, key, ..
             } if let Ok((ticket, step)) = codec::decode::<(u128, Step)>(request) => {

@@ -62,7 +62,7 @@ use crate::images::export::Exports;
 use crate::images::imports::Imports;
 use crate::memory::{EarlySleep, Starting};
 use crate::overview::CallCounts;
-use crate::regions::copies::CopiesState;
+use crate::regions::copies::{CopiesState, Inheritance};
 use crate::regions::moves::Moves;
 use crate::runtime::actors::Actors;
 use crate::runtime::host::{Internal, ShardHost};
@@ -185,6 +185,7 @@ impl Shard {
     }
 
     fn load(&mut self) -> std::io::Result<()> {
+        Inheritance::attach(self.commit.store(), &self.context.reader)?;
         let records = self.calls.load(&self.commit, self.clock.steady())?;
         self.purges.load(&self.commit)?;
         self.crashed_turns.load(&mut self.commit, &self.context)?;
@@ -328,7 +329,7 @@ impl Shard {
         self.outbox.pump(&mut self.commit);
         self.after_commit(&batch.actors);
         self.continue_imports();
-        if self.copies.is_promoting() {
+        if self.copies.is_step_due() {
             // With a step after each commit, a promotion takes no longer than its writes.
             self.tick_copies();
         }

@@ -148,6 +148,7 @@ impl Shard {
         if let Err(error) = self.calls.expiry.keep_up(&self.context, &mut self.commit, now) {
             self.commit.unreadable(&error);
         }
+        self.copies.may_write = true;
         if let Err(error) = self.copies().tend() {
             self.commit.unreadable(&error);
         }

@@ -149,19 +149,48 @@ impl Commit {
 
     /// All pairs of a kind of record. Only for the take-over.
     pub(crate) fn scan_all(&self, kind: RecordKind) -> io::Result<Vec<(Bytes, Bytes)>> {
+        if kind.is_copied() && self.store.inheritance().is_some() {
+            let all = Prefix::of_kind(kind);
+            return self.scan(all.start(), all.end(), usize::MAX);
+        }
         self.store.scan_all(kind.prefix())
     }
 
     /// Adds a write to the batch being filled. Later turns see it at once.
     pub(crate) fn put(&mut self, key: Vec<u8>, value: Bytes) {
-        self.show(&key, Some(value.clone()));
-        self.write(key, Write::Put(value));
+        let copy = self.replaced_copy(&key);
+        self.set(key, Some(value));
+        self.delete_copy(copy);
+    }
+
+    /// Puts or deletes a record, whatever a promoted copy has of it.
+    pub(crate) fn set(&mut self, key: Vec<u8>, value: Option<Bytes>) {
+        self.show(&key, value.clone());
+        self.push(key, value.map_or(Write::Delete, Write::Put));
+    }
+
+    /// Call it before each write. Returns the key in a promoted copy that has been shown for this record.
+    fn replaced_copy(&mut self, key: &[u8]) -> Option<Vec<u8>> {
+        let inheritance = self.store.inheritance()?.clone();
+        inheritance.before_write(self, key).unwrap_or_else(|error| {
+            self.unreadable(&error);
+            None
+        })
+    }
+
+    /// Call it after the write is shown, so that a turn that reads meanwhile finds one of both.
+    fn delete_copy(&mut self, copy: Option<Vec<u8>>) {
+        if let Some(copy) = copy {
+            self.set(copy, None);
+        }
     }
 
     /// As [`Commit::put`], for a record that many turns may write. If the last write of the key is such a put in the batch being filled,
     /// it is replaced. So the order of this record and others in the batch must not matter.
     pub(crate) fn put_once(&mut self, key: Vec<u8>, value: Bytes) {
+        let copy = self.replaced_copy(&key);
         self.store.put(key.clone(), self.filling, Some(value.clone()));
+        self.delete_copy(copy);
         match self.pending.replaceable.entry(key) {
             Entry::Occupied(earlier) => {
                 let at = *earlier.get();
@@ -170,7 +199,7 @@ impl Commit {
             Entry::Vacant(place) => {
                 let key = place.insert_entry(self.pending.writes.len()).key().clone();
                 self.pending.provisional.push(key.clone());
-                self.write(key, Write::Put(value));
+                self.push(key, Write::Put(value));
             }
         }
     }
@@ -185,8 +214,9 @@ impl Commit {
 
     /// As [`Commit::put`], for a deletion.
     pub(crate) fn delete(&mut self, key: Vec<u8>) {
-        self.show(&key, None);
-        self.write(key, Write::Delete);
+        let copy = self.replaced_copy(&key);
+        self.set(key, None);
+        self.delete_copy(copy);
     }
 
     /// Deletes all entries under a prefix. Only for prefixes with few entries.
@@ -272,6 +302,19 @@ impl Commit {
     /// Adds a write that turns do not read from the store: states and recorded answers, which are in memory. Returns its
     /// position for [`Commit::rewrite`].
     pub(crate) fn write(&mut self, key: Vec<u8>, write: Write) -> usize {
+        if let Some(copy) = self.replaced_copy(&key) {
+            // The promotion must not move the copy over this write.
+            let value = match &write {
+                Write::Put(value) | Write::PutFresh(value) => Some(value.clone()),
+                Write::Delete => None,
+            };
+            self.show(&key, value);
+            self.set(copy, None);
+        }
+        self.push(key, write)
+    }
+
+    fn push(&mut self, key: Vec<u8>, write: Write) -> usize {
         self.pending.bytes += key.len() + write.len();
         self.pending.writes.push((key, write));
         self.pending.writes.len() - 1

@@ -7,12 +7,14 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use clinch_storage::{GroupReader, Moment};
+use clinch_types::ActorId;
 use parking_lot::Mutex;
 
+use crate::regions::copies::Inheritance;
 use crate::store::keys::copied;
 use crate::store::slot_set::SlotSet;
 
@@ -92,6 +94,8 @@ pub(crate) struct Provisional {
     hidden: SlotSet,
     /// Whether the copies of records of another region are shown instead of the records.
     shows_copies: bool,
+    /// The promoted copies whose records are shown among the others.
+    inheritance: OnceLock<Arc<Inheritance>>,
     writes: Mutex<Writes>,
 }
 
@@ -115,6 +119,7 @@ impl Provisional {
             reader,
             hidden,
             shows_copies: false,
+            inheritance: OnceLock::new(),
             writes: Mutex::new(BTreeMap::new()),
         }
     }
@@ -125,6 +130,21 @@ impl Provisional {
             shows_copies: true,
             ..Self::new(reader)
         }
+    }
+
+    /// Shows the records of promoted copies from now on. Call it before the first read.
+    pub(crate) fn inherit(&self, inheritance: Arc<Inheritance>) {
+        self.inheritance.get_or_init(|| inheritance);
+    }
+
+    /// Those copies, until all their records have moved.
+    pub(crate) fn inheritance(&self) -> Option<&Arc<Inheritance>> {
+        self.inheritance.get().filter(|all| !all.has_ended())
+    }
+
+    /// Whether a split has given the slot of an actor away, and may have left records of it here.
+    pub(crate) fn hides(&self, id: ActorId) -> bool {
+        self.hidden.contains(id.slot())
     }
 
     /// Adds a write of a turn whose effects are in batch `seq`.
@@ -143,6 +163,16 @@ impl Provisional {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        if let Some(inheritance) = self.inheritance()
+            && let Some(value) = inheritance.get(self, key)?
+        {
+            return Ok(Some(value));
+        }
+        self.get_own(key)
+    }
+
+    /// As [`Provisional::get`], without the records that are still in a promoted copy.
+    pub(crate) fn get_own(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
         if let Some((_, value)) = self.writes.lock().get(key) {
             return Ok(value.clone());
         }
@@ -153,7 +183,7 @@ impl Provisional {
         self.reader.get(key)
     }
 
-    /// All stored pairs whose key starts with `prefix`. Only for the take-over, when no write is pending.
+    /// All stored pairs whose key starts with `prefix`, without those in a promoted copy. Only for the take-over, when no write is pending.
     pub(crate) fn scan_all(&self, prefix: &[u8]) -> io::Result<Vec<(Bytes, Bytes)>> {
         let end = crate::store::keys::end_of(prefix);
         self.stored(Bound::Included(prefix), Bound::Excluded(&end), usize::MAX, false)
@@ -208,6 +238,22 @@ impl Provisional {
         limit: usize,
         reverse: bool,
     ) -> io::Result<Vec<(Bytes, Bytes)>> {
+        let Some(inheritance) = self.inheritance() else {
+            return self.scan_own(start, end, limit, reverse);
+        };
+        let mut merged = inheritance.scan(self, &half_open(start, end), limit, reverse)?;
+        merged.extend(self.scan_own(start, end, limit, reverse)?);
+        Ok(first_of(merged, limit, reverse))
+    }
+
+    /// As [`Provisional::scan`], without the records that are still in a promoted copy.
+    pub(crate) fn scan_own(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+        reverse: bool,
+    ) -> io::Result<Vec<(Bytes, Bytes)>> {
         let pending: BTreeMap<Vec<u8>, Option<Bytes>> = {
             let writes = self.writes.lock();
             writes
@@ -224,10 +270,14 @@ impl Provisional {
                 None => drop(merged.remove(&key[..])),
             }
         }
-        Ok(if reverse {
-            merged.into_iter().rev().take(limit).collect()
-        } else {
-            merged.into_iter().take(limit).collect()
-        })
+        Ok(first_of(merged, limit, reverse))
+    }
+}
+
+fn first_of(rows: BTreeMap<Bytes, Bytes>, limit: usize, reverse: bool) -> Vec<(Bytes, Bytes)> {
+    if reverse {
+        rows.into_iter().rev().take(limit).collect()
+    } else {
+        rows.into_iter().take(limit).collect()
     }
 }

@@ -22,6 +22,7 @@ mod neighbours;
 mod old_work;
 mod outbox;
 mod outside_keys;
+mod promoted_copies;
 mod queues;
 mod quiet;
 mod record_kinds;

@@ -339,6 +339,8 @@ impl Scene {
 
     /// Copies the namespace to the old region.
     async fn copy(&self) {
+        // Then no actor runs before all records are written. `promoted_copies` has those that do.
+        self.old.set_newest_layout(false);
         let wanted = Wanted {
             namespaces: [NAMESPACE.to_owned()].into(),
             slots: [self.id.slot()].into_iter().collect(),

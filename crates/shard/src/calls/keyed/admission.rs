@@ -144,6 +144,10 @@ impl Keys<'_> {
         mut call: PendingCall,
     ) -> io::Result<Option<PendingCall>> {
         let (request, fingerprint) = (place.request, key.fingerprint);
+        if self.commit.store().inheritance().is_some() {
+            self.calls
+                .recall(self.commit, request, self.context.clock.wall())?;
+        }
         let told = |call: PendingCall, what| match key.is_http {
             true => PendingCall {
                 reply: ReplyTo::Keyed(what, Box::new(call.reply)),

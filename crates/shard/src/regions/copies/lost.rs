@@ -186,10 +186,8 @@ impl LostQuery {
         if record.namespace != self.namespace {
             return Ok(None);
         }
-        let stored = reader.get(&keys::state(id))?;
-        let state = self
-            .with_contents
-            .then(|| states::read(&Provisional::new(reader.clone()), id));
+        let store = Provisional::new(reader.clone());
+        let state = self.with_contents.then(|| states::read(&store, id));
         let state = state
             .transpose()
             .map_err(|error| io::Error::other(error.to_string()))?;
@@ -201,21 +199,21 @@ impl LostQuery {
             id,
             name: record.name,
             key: record.key,
-            summary: summary_of(reader, id, stored.as_ref())?,
+            summary: summary_of(&store, id)?,
             contents,
         }))
     }
 }
 
 /// What a region has of an actor.
-fn summary_of(reader: &GroupReader, id: ActorId, state: Option<&Bytes>) -> io::Result<Summary> {
+pub(super) fn summary_of(store: &Provisional, id: ActorId) -> io::Result<Summary> {
     let mut summary = Summary::default();
-    if let Some(state) = state {
-        summary.add(&keys::state(id), state)?;
+    if let Some(state) = store.get(&keys::state(id))? {
+        summary.add(&keys::state(id), &state)?;
     }
     let is_hashed = |kind: &RecordKind| kind.on_compare() == OnCompare::Hash && kind.owner() == Owner::Actor;
     for kind in RecordKind::all().rev().filter(is_hashed) {
-        each_row(reader, keys::with_id(kind, id, &[]), |key, value| {
+        each_row(store, keys::with_id(kind, id, &[]), |key, value| {
             summary.add(key, value)?;
             if kind != RecordKind::ScheduleIndex {
                 return Ok(());
@@ -223,16 +221,16 @@ fn summary_of(reader: &GroupReader, id: ActorId, state: Option<&Bytes>) -> io::R
             // The schedule itself is not under the id of its actor.
             let schedule =
                 keys::schedule_in_list(key, value).ok_or_else(|| io::Error::other("a malformed schedule"))?;
-            match reader.get(&schedule)? {
+            match store.get(&schedule)? {
                 Some(value) => summary.add(&schedule, &value),
                 None => Ok(()),
             }
         })?;
     }
-    match reader.get(&keys::kv_bytes(id))? {
+    match store.get(&keys::kv_bytes(id))? {
         Some(total) => summary.kv_bytes = codec::decode(&total).map_err(io::Error::other)?,
         // An earlier release has written the entries, or there are none.
-        None => each_row(reader, keys::kv(id, &[]), |key, value| {
+        None => each_row(store, keys::kv(id, &[]), |key, value| {
             summary.kv_bytes += (key.len() - KV_PREFIX + value.len()) as u64;
             Ok(())
         })?,
@@ -242,7 +240,7 @@ fn summary_of(reader: &GroupReader, id: ActorId, state: Option<&Bytes>) -> io::R
 
 /// Calls `then` for each record under a prefix.
 fn each_row(
-    reader: &GroupReader,
+    store: &Provisional,
     prefix: Vec<u8>,
     mut then: impl FnMut(&[u8], &Bytes) -> io::Result<()>,
 ) -> io::Result<()> {
@@ -252,7 +250,7 @@ fn each_row(
         let start = last
             .as_ref()
             .map_or(range.start(), |key| Bound::Excluded(&key[..]));
-        let rows = reader.scan(start, range.end(), ROWS_AT_ONCE, false)?;
+        let rows = store.scan(start, range.end(), ROWS_AT_ONCE, false)?;
         for (key, value) in &rows {
             then(key, value)?;
         }

@@ -5,13 +5,15 @@
 //! repeating one is harmless.
 //! Invariant: once a copy is whole, it shows the source as it was after one entry of its log.
 //! This file chooses the records in the source. The region with the copy stores them (`store`, `outliving`, `upkeep`), and promotes them when the
-//! source is lost (`promote`, `moving_in`, `serving`). Later, both sides can be compared (`summary`, `lost`, `contents`), and the old
-//! records discarded (`discard`).
+//! source is lost (`promote`, `inheriting`, `inheritance`, `moving_in`, `serving`). Later, both sides can be compared (`summary`, `lost`,
+//! `contents`), and the old records discarded (`discard`).
 //! Not here: asking for the records (crate `clinch`).
 
 pub(crate) mod closed;
 mod contents;
 mod discard;
+mod inheritance;
+mod inheriting;
 mod lost;
 #[cfg(test)]
 mod lost_tests;
@@ -45,6 +47,7 @@ use crate::store::records::Prefix;
 use crate::store::slot_set::SlotSet;
 
 pub use self::discard::{Discard, DiscardStep};
+pub(crate) use self::inheritance::{Inheritance, inherited_mark};
 pub use self::lost::{LostActor, LostActors, LostQuery, Side, Which};
 pub use self::removed::RemovedNamespaces;
 pub(crate) use self::removed::is_removal;
@@ -144,11 +147,17 @@ pub struct Wanted {
 }
 
 impl Wanted {
-    /// Whether a shard still has all wanted slots. After a split, another shard has the newer records of some.
+    /// Whether a shard still has all wanted slots. After a split, another shard has the newer records of some. While a namespace is
+    /// served from a promoted copy, a walk would miss some of its records.
     ///
     /// # Errors
     /// When the store cannot be read.
     pub fn is_in(&self, shard: &GroupReader) -> io::Result<bool> {
+        for name in &self.namespaces {
+            if shard.get(&inherited_mark(name))?.is_some() {
+                return Ok(false);
+            }
+        }
         Ok(given_slots(shard)?.common(&self.slots).is_empty())
     }
 

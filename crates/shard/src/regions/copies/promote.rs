@@ -1,12 +1,13 @@
 //! Stores the copies that this region keeps of another one, and promotes them when that region is lost.
 //!
-//! Invariant: a promoted copy is written again as ordinary records, while its actors are refused. Then the ownership of the shard ends,
-//! and the next one finds the actors like any others.
+//! Invariant: a promoted copy is written again as ordinary records. Meanwhile its actors are served from the copy (`inheriting`). Where that
+//! is not possible they are refused, and the next ownership finds them like any others.
 //! Not here: what is copied (`super`), refusing the actors (`serving`), asking for the records (crate `clinch`).
 
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_actor::Error;
@@ -19,6 +20,7 @@ use super::serving::serves;
 use super::state::Copies;
 use super::{CopyMark, CopyPart, PromotedSums, missing_key, store_part};
 use crate::Release;
+use crate::calls::Calls;
 use crate::images::imports::{Mark, is_of_import};
 use crate::images::versions::above_lost;
 use crate::regions::moves::Moves;
@@ -34,6 +36,11 @@ const BATCH_MAX: usize = 6 << 20;
 /// Records that one step of a promotion writes, and about how many bytes.
 const STEP_MAX: usize = 1024;
 const STEP_BYTES: usize = 512 << 10;
+/// The records of a step beside which calls are served.
+const SERVED_STEP_MAX: usize = 256;
+/// For this time, such steps have a pause between them: the calls that have waited come back, and their actors wake.
+const GENTLE_FOR: Duration = Duration::from_secs(2);
+const GENTLE_PAUSE: Duration = Duration::from_millis(200);
 /// The epochs of an actor grow by this with a promotion. The lost region may have used some that the copy does not have.
 pub(super) const JUMP: u64 = 1 << 32;
 
@@ -44,11 +51,17 @@ pub(super) struct Promotion {
     after: u64,
     /// The last record that was looked at.
     upto: Vec<u8>,
+    began: Instant,
+    /// The earliest time of the next step.
+    next_at: Instant,
+    /// Whether `after` is the last batch that has moved records.
+    is_walked: bool,
 }
 
 impl Copies<'_> {
     pub(crate) fn load(&mut self) -> io::Result<()> {
         self.state.homes = (self.context.regions)();
+        self.state.inheritance = self.commit.store().inheritance().cloned();
         self.state.fences = Fences::load(self.commit, self.context, &self.state.homes)?;
         self.load_removed()?;
         self.load_marks()
@@ -75,7 +88,8 @@ impl Copies<'_> {
         let is_promoted = |namespace: &String| homes.pinned.get(namespace) == Some(&self.context.region);
         // The answer of the source may be from before that.
         let marks = self.state.marks.iter().chain([&part.mark]);
-        let promotes = marks.flat_map(|mark| &mark.namespaces).any(is_promoted);
+        let promotes = marks.flat_map(|mark| &mark.namespaces).any(is_promoted)
+            || self.threatens_inherited(&part, &homes);
         if promotes || self.commit.has_pending() && self.commit.pending_bytes() + bytes + page > BATCH_MAX {
             return;
         }
@@ -115,7 +129,9 @@ impl Copies<'_> {
 
     fn write_copy(&mut self, part: CopyPart) -> io::Result<()> {
         store_part(part, self.commit)?;
-        self.load_marks()
+        self.load_marks()?;
+        self.forget_dropped();
+        Ok(())
     }
 
     fn load_marks(&mut self) -> io::Result<()> {
@@ -129,7 +145,7 @@ impl Copies<'_> {
     }
 
     /// Continues to promote copies whose namespaces live here now, and notices when another region has promoted one.
-    pub(crate) fn tick(&mut self, moves: &mut Moves) {
+    pub(crate) fn tick(&mut self, moves: &mut Moves, calls: &mut Calls) {
         self.follow_removed();
         let (homes, me) = ((self.context.regions)(), self.context.region);
         if !Arc::ptr_eq(&homes, &self.state.homes) {
@@ -137,7 +153,7 @@ impl Copies<'_> {
             // A promoted copy has no actors before its records are written.
             let has_changed = |name: &String| {
                 serves(&before, me, name) != serves(&homes, me, name)
-                    && !self.serving().is_promoting(&homes, name)
+                    && !self.serving().awaits_promotion(&homes, name)
             };
             let known = before.pinned.keys().chain(before.copies.to.keys());
             let serves_others = known.chain(homes.copies.left.keys()).any(has_changed);
@@ -150,24 +166,34 @@ impl Copies<'_> {
         if self.state.marks.is_empty() || self.state.fences.is_behind() {
             return;
         }
-        let names = self.state.marks.iter().flat_map(|mark| &mark.namespaces);
-        let ours: BTreeSet<String> = names
-            .filter(|name| homes.pinned.get(*name) == Some(&me))
-            .cloned()
-            .collect();
+        let ours = self.promoted(&homes);
         let done = if ours.is_empty() {
             self.tend()
         } else {
-            self.promote_some(ours, moves)
+            self.promote_some(&ours, moves, calls)
         };
         if let Err(error) = done {
             self.commit.unreadable(&error);
         }
     }
 
+    /// The copied namespaces that live in this region.
+    fn promoted(&self, homes: &Homes) -> BTreeSet<String> {
+        let names = self.state.marks.iter().flat_map(|mark| &mark.namespaces);
+        names
+            .filter(|name| homes.pinned.get(*name) == Some(&self.context.region))
+            .cloned()
+            .collect()
+    }
+
     /// Writes some copied records of these namespaces as ordinary ones.
-    fn promote_some(&mut self, namespaces: BTreeSet<String>, moves: &mut Moves) -> io::Result<()> {
-        if self.commit.full() || self.state.must_begin_again.is_some() {
+    fn promote_some(
+        &mut self,
+        namespaces: &BTreeSet<String>,
+        moves: &mut Moves,
+        calls: &mut Calls,
+    ) -> io::Result<()> {
+        if self.commit.full() || self.state.must_begin_again.is_some() || self.waits_for_room(namespaces) {
             return Ok(());
         }
         // Another namespace may follow while the records are written. Then all of them are looked at again.
@@ -175,10 +201,15 @@ impl Copies<'_> {
             .state
             .promotion
             .take()
-            .filter(|known| known.namespaces == namespaces);
-        if promotion.is_none() && !self.end_moves_in(&namespaces, moves)? {
-            return Ok(());
+            .filter(|known| known.namespaces == *namespaces);
+        if promotion.is_none() {
+            let mut unserved = namespaces.clone();
+            unserved.retain(|name| !self.state.inherits(name));
+            if !self.end_moves_in(&unserved, moves)? || self.begin_inheriting(&unserved)? {
+                return Ok(());
+            }
         }
+        let (now, is_served) = (Instant::now(), self.state.inheritance.is_some());
         let promotion = self
             .state
             .promotion
@@ -186,30 +217,69 @@ impl Copies<'_> {
                 namespaces: namespaces.clone(),
                 after: self.commit.horizon(),
                 upto: RecordKind::Copy.prefix().to_vec(),
+                began: now,
+                next_at: now,
+                is_walked: false,
             }));
-        if self.commit.committed() < promotion.after {
+        if self.commit.committed() < promotion.after || now < promotion.next_at {
             return Ok(());
         }
-        let page = self
-            .context
-            .reader
-            .page(&promotion.upto, limit!("promote.step", STEP_MAX), STEP_BYTES)?;
-        let rows: Vec<(Bytes, Bytes)> = page
-            .into_iter()
-            .take_while(|(key, _)| RecordKind::Copy.has(key))
-            .collect();
+        let most = limit!("promote.step", STEP_MAX).min(if is_served { SERVED_STEP_MAX } else { STEP_MAX });
+        let mut rows = self.context.reader.page(&promotion.upto, most, STEP_BYTES)?;
+        let has_more = rows.last().is_some_and(|(key, _)| RecordKind::Copy.has(key));
+        rows.retain(|(key, _)| RecordKind::Copy.has(key));
         let Some((last, _)) = rows.last() else {
-            return self.end_promotion(&namespaces);
+            // Searches read the applied store as soon as the promotion has ended.
+            if is_served && !std::mem::replace(&mut promotion.is_walked, true) {
+                promotion.after = self.commit.horizon();
+            }
+            if self.commit.committed() < promotion.after {
+                return Ok(());
+            }
+            return self.end_promotion(namespaces);
         };
         promotion.upto = last.to_vec();
+        if is_served && has_more && now < promotion.began + GENTLE_FOR {
+            promotion.next_at = now + GENTLE_PAUSE;
+        }
+        self.promote_rows(namespaces, &rows, calls)?;
+        if is_served && !self.commit.has_pending() {
+            // These were the copies of other namespaces. The next step follows a commit, or waits for a tick.
+            self.put_ready_mark();
+        }
+        self.commit.end(ActorId::default());
+        Ok(())
+    }
+
+    /// Moves a copied record that is served already. Returns whether nothing is left to do with it.
+    fn take_inherited(&mut self, key: &[u8], calls: &mut Calls) -> io::Result<bool> {
+        let Some(inheritance) = &self.state.inheritance else {
+            return Ok(false);
+        };
+        if let Some(request) = keys::parse_dedup(key) {
+            calls.recall(self.commit, request, self.context.clock.wall())?;
+        }
+        inheritance.take(self.commit, key)
+    }
+
+    fn promote_rows(
+        &mut self,
+        namespaces: &BTreeSet<String>,
+        rows: &[(Bytes, Bytes)],
+        calls: &mut Calls,
+    ) -> io::Result<()> {
         let mut promoted = PromotedSums::default();
-        for (key, value) in &rows {
+        for (key, value) in rows {
             let inner = &key[1..];
             let Some(id) = owner_of(inner, value) else {
                 continue;
             };
+            // A split deletes the records of the slots that have left.
+            if self.commit.store().hides(id) || self.take_inherited(inner, calls)? {
+                continue;
+            }
             if is_of_import(inner) {
-                self.promote_import(id, &namespaces, inner, value)?;
+                self.promote_import(id, namespaces, inner, value)?;
                 continue;
             }
             match self.record_to_promote(id)? {
@@ -241,9 +311,7 @@ impl Copies<'_> {
             }
             self.commit.delete(key.to_vec());
         }
-        promoted.store(self.commit)?;
-        self.commit.end(ActorId::default());
-        Ok(())
+        promoted.store(self.commit)
     }
 
     /// An import that is decided goes on in this region. The records of any other are deleted. Its mark comes before its rows.
@@ -321,7 +389,7 @@ impl Copies<'_> {
         Ok(())
     }
 
-    /// All records are written. The next ownership serves the actors.
+    /// All records are written. Unless this ownership serves the actors, the next one does.
     fn end_promotion(&mut self, namespaces: &BTreeSet<String>) -> io::Result<()> {
         let marks = Prefix::of_kind(RecordKind::CopyMark);
         for (key, value) in self.commit.scan(marks.start(), marks.end(), usize::MAX)? {
@@ -334,20 +402,31 @@ impl Copies<'_> {
                     .put_encoded(key.to_vec(), codec::encode(&mark), "the mark of a copy");
             }
         }
+        if self.end_inheriting(namespaces) {
+            self.state.promotion = None;
+            self.load_marks()?;
+        } else {
+            let is_switched =
+                |name: &String| stage_of(&self.state.homes, name) == Some(SwitchStage::Clearing);
+            self.begin_again(namespaces.iter().all(is_switched));
+        }
         self.commit.end(ActorId::default());
-        let is_switched = |name: &String| stage_of(&self.state.homes, name) == Some(SwitchStage::Clearing);
-        self.begin_again(namespaces.iter().all(is_switched));
         tracing::info!(shard = %self.context.id, ?namespaces, "this region has taken over the actors of a copy");
         Ok(())
     }
 
     /// Looks after the copied records, unless they are being promoted.
     pub(crate) fn tend(&mut self) -> io::Result<()> {
-        if !self.state.keeps_copies() || self.state.promotion.is_some() {
+        if !self.state.keeps_copies()
+            || self.state.promotion.is_some()
+            || self.state.inheritance.is_some()
+            || !self.promoted(&self.state.homes).is_empty()
+        {
             return Ok(());
         }
         let now = self.context.clock.wall();
-        self.state.upkeep.step(&self.context.reader, self.commit, now)
+        self.state.upkeep.step(&self.context.reader, self.commit, now)?;
+        self.mark_ready()
     }
 
     pub(super) fn begin_again(&mut self, is_planned: bool) {

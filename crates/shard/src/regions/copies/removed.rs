@@ -120,10 +120,13 @@ impl Copies<'_> {
     /// Whether the import with this version may write now. Then its namespace is marked.
     pub(crate) fn admit_import(&mut self, namespace: &str, version: Version) -> bool {
         self.follow_removed();
+        // The import would not find the actors that are still in the copy.
+        let is_inherited = self.state.inherits(namespace);
         let CopiesState {
             removed, importing, ..
         } = self.state;
         let is_admitted = importing.versions.get(namespace) == Some(&version)
+            && !is_inherited
             && !removed.is_behind(namespace)
             && !importing.closed.is_behind(namespace);
         if is_admitted {

@@ -11,7 +11,7 @@ use clinch_types::{
     ActorId, CallError, Grant, Homes, RegionHint, RegionId, SwitchStage, Target, codec, wire,
 };
 
-use super::promote::JUMP;
+use super::inheritance::is_from_copy;
 use super::removed::is_removal;
 use super::state::CopiesState;
 use crate::Context;
@@ -24,6 +24,13 @@ use crate::store::keys::{self, ActorRecord, KeyHash, copied};
 pub(super) fn serves(homes: &Homes, me: RegionId, namespace: &str) -> bool {
     let is_home = homes.pinned.get(namespace).is_none_or(|home| *home == me);
     is_home && !(homes.copies.may_be_old && homes.copies.to.contains_key(namespace))
+}
+
+fn taking_over(homes: &Homes, me: RegionId, namespace: &str) -> String {
+    format!(
+        "region {} is taking over namespace {namespace:?}",
+        homes.name_of(me)
+    )
 }
 
 /// The parts of a shard that say what it serves.
@@ -85,7 +92,7 @@ impl Serving<'_> {
                     matches!(
                         stage_of(homes, name),
                         Some(SwitchStage::Closing | SwitchStage::Clearing)
-                    ) && self.state.has_copies_of(name)
+                    ) && self.state.has_unserved_copies_of(name)
                 })
             }
             Target::Key { .. } | Target::Id(_) => None,
@@ -129,14 +136,21 @@ impl Serving<'_> {
             format!(
                 "this node has not heard from the cluster since its start, and another region may have taken over namespace {namespace:?}"
             )
-        } else if self.is_promoting(&homes, namespace) {
-            let name = homes.name_of(me);
-            format!("region {name} is taking over namespace {namespace:?}")
+        } else if self.awaits_promotion(&homes, namespace) {
+            taking_over(&homes, me, namespace)
         } else {
             return None;
         };
         let shard = self.context.id;
         Some(CallError::Unavailable { shard, reason })
+    }
+
+    /// Why the applied store cannot be read beside the owner: some records of the namespace are still in its copy.
+    pub(crate) fn awaits_records(&self, namespace: &str) -> Option<CallError> {
+        self.state.inherits(namespace).then(|| CallError::Unavailable {
+            shard: self.context.id,
+            reason: taking_over(&self.state.homes, self.context.region, namespace),
+        })
     }
 
     /// Whether a call comes from a node that knows more than this one: that the namespace has only this region now. Its copies may have
@@ -152,9 +166,14 @@ impl Serving<'_> {
         self.state.has_copies_of(namespace) && homes.pinned.get(namespace) == Some(&self.context.region)
     }
 
+    /// Whether they do, and are not served meanwhile.
+    pub(super) fn awaits_promotion(&self, homes: &Homes, namespace: &str) -> bool {
+        self.is_promoting(homes, namespace) && !self.state.inherits(namespace)
+    }
+
     /// Whether this region serves an actor although it is promoting the copy of the namespace: the actor was here before.
     pub(crate) fn is_own(&self, id: ActorId, namespace: &str) -> io::Result<bool> {
-        let is_here = self.is_promoting(&(self.context.regions)(), namespace)
+        let is_here = self.awaits_promotion(&(self.context.regions)(), namespace)
             && !self.state.fences.closed.contains_key(namespace);
         Ok(is_here && self.commit.get(&keys::record(id))?.is_some() && !self.is_from_copy(id)?)
     }
@@ -169,12 +188,7 @@ impl Serving<'_> {
 
     /// Whether the records of an actor come from a copy.
     pub(super) fn is_from_copy(&self, id: ActorId) -> io::Result<bool> {
-        let Some(epoch_offset) = self.commit.get(&keys::epoch_offset(id))? else {
-            return Ok(false);
-        };
-        let epoch_offset: u64 = codec::decode(&epoch_offset).map_err(io::Error::other)?;
-        // The offset may be from an earlier promotion, if the namespace was unpinned since.
-        Ok(epoch_offset >= JUMP && self.commit.get(&keys::promoted(id))?.is_some())
+        is_from_copy(self.commit.store(), id)
     }
 
     /// Whether the actors in memory are those that this region serves, as far as this node knows.

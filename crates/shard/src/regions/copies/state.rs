@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::CopyMark;
 use super::closed::Closed;
+use super::inheritance::Inheritance;
 use super::promote::Promotion;
 use super::removed::Importing;
 use super::serving::Serving;
@@ -30,6 +31,12 @@ pub(crate) struct CopiesState {
     pub(super) homes: Arc<Homes>,
     /// The copies that are being promoted.
     pub(super) promotion: Option<Promotion>,
+    /// Those of them that are served meanwhile.
+    pub(super) inheritance: Option<Arc<Inheritance>>,
+    /// Whether the store is known to have the mark that allows that.
+    pub(super) is_marked_ready: bool,
+    /// Whether the driver lets background work write after the batch in flight. It does not while it waits for a quiet shard.
+    pub(crate) may_write: bool,
     pub(super) upkeep: Upkeep,
     pub(crate) removed: Closed,
     pub(crate) importing: Importing,
@@ -52,6 +59,16 @@ impl CopiesState {
     pub(crate) fn has_copies_of(&self, namespace: &str) -> bool {
         let mut marks = self.marks.iter();
         marks.any(|mark| mark.namespaces.contains(namespace))
+    }
+
+    /// Whether this ownership shows the copied records of a namespace as ordinary ones.
+    pub(crate) fn inherits(&self, namespace: &str) -> bool {
+        self.inheritance.as_ref().is_some_and(|all| all.has(namespace))
+    }
+
+    /// Whether calls would wait for the promotion of this namespace's copy.
+    pub(super) fn has_unserved_copies_of(&self, namespace: &str) -> bool {
+        self.has_copies_of(namespace) && !self.inherits(namespace)
     }
 
     /// Whether the ownership must end now, and begin again.
@@ -77,7 +94,9 @@ impl CopiesState {
         let mut switches = self.homes.copies.switches.iter();
         switches.any(|(name, switch)| match switch.stage {
             SwitchStage::Preparing => switch.to.is_some_and(|to| to == me || switch.from == me),
-            SwitchStage::Closing | SwitchStage::Clearing => switch.to == Some(me) && self.has_copies_of(name),
+            SwitchStage::Closing | SwitchStage::Clearing => {
+                switch.to == Some(me) && self.has_unserved_copies_of(name)
+            }
             SwitchStage::Granting | SwitchStage::Sealing | SwitchStage::Done | SwitchStage::Cancelled => {
                 false
             }
@@ -91,9 +110,10 @@ impl CopiesState {
             && self.homes.copies.switches.get(namespace) == Some(switch)
     }
 
-    /// Whether copies are being promoted.
-    pub(crate) fn is_promoting(&self) -> bool {
-        self.promotion.is_some()
+    /// Whether a promotion takes its next step after this commit. One for which no call waits gives way to a change of the owner.
+    pub(crate) fn is_step_due(&mut self) -> bool {
+        let may_write = std::mem::take(&mut self.may_write);
+        self.promotion.is_some() && (may_write || self.inheritance.is_none())
     }
 }
 

@@ -33,7 +33,7 @@ pub(crate) struct Upkeep {
     /// The time of the latest answer that was read, for each source.
     latest: BTreeMap<ShardId, WallMs>,
     actors: Walk,
-    has_all_keys: bool,
+    pub(super) has_all_keys: bool,
 }
 
 impl Upkeep {

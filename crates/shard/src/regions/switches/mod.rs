@@ -13,6 +13,7 @@ use std::io;
 use clinch_types::{ActorId, ClusterId, Homes, SwitchStage, codec, planted};
 
 use crate::Context;
+use crate::regions::copies::inherited_mark;
 use crate::store::commit::Commit;
 use crate::store::keys;
 use crate::store::kinds::RecordKind;
@@ -116,6 +117,9 @@ pub(crate) fn may_read_stale(context: &Context, namespace: &str) -> io::Result<b
     let homes = (context.regions)();
     if !homes.are_several() {
         return Ok(true);
+    }
+    if context.reader.get(&inherited_mark(namespace))?.is_some() {
+        return Ok(false);
     }
     let marked = context
         .reader

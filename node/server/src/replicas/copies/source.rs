@@ -74,7 +74,7 @@ impl Source {
         let answer = self.gather(&group, ask).await?;
         ensure!(
             ask.wanted.is_in(&group.reader)?,
-            "a split has given some of the slots to another shard"
+            "a split has given some of the slots to another shard, or the shard still takes a namespace over"
         );
         Ok(answer)
     }
