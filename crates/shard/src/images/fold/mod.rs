@@ -271,10 +271,10 @@ impl Fold {
     pub fn end_shard(&mut self) -> io::Result<()> {
         if let Scope::Namespace(name) = &self.scope
             && !self.is_intact
-            && self
-                .discarded
-                .iter()
-                .any(|mark| mark.starts_with(&keys::discarded(&format!("{name} "))))
+            && [closed::REMOVED, closed::IMPORTED].iter().any(|suffix| {
+                self.discarded
+                    .contains(&keys::discarded(&format!("{name}{suffix}")))
+            })
         {
             return Err(io::Error::other(format!(
                 "namespace {name:?} was being removed or imported at this cut: choose another one"
@@ -453,5 +453,23 @@ impl Rows<'_> {
                 (_, None) => {}
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn namespace_is_whole_after_a_switch_but_not_during_its_removal_or_import() {
+        let is_whole = |mark| {
+            let mut fold = Fold::of_namespace("shop");
+            fold.apply(&keys::discarded(mark), Some(&[1])).unwrap();
+            fold.end_shard().is_ok()
+        };
+        assert_eq!(
+            ["shop switched", "shop removed", "shop imported"].map(is_whole),
+            [true, false, false]
+        );
     }
 }

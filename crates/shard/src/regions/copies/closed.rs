@@ -16,6 +16,10 @@ use crate::store::commit::Commit;
 use crate::store::keys;
 use crate::store::kinds::RecordKind;
 
+/// The ends of the names in the keys of the marks of a removal and of an import.
+pub(crate) const REMOVED: &str = " removed";
+pub(crate) const IMPORTED: &str = " imported";
+
 /// How long a mark is kept after its namespace has left the set.
 const ENDED_KEPT: Duration = Duration::from_secs(30 * 24 * 3600);
 

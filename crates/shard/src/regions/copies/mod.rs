@@ -166,7 +166,7 @@ impl Wanted {
     pub fn is_imported_in(&self, batch: &Batch) -> bool {
         batch.mutations().flatten().any(|mutation| {
             let mark = mutation.key.strip_prefix(RecordKind::DiscardMark.prefix());
-            let name = mark.and_then(|mark| str::from_utf8(mark).ok()?.strip_suffix(removed::IMPORTED));
+            let name = mark.and_then(|mark| str::from_utf8(mark).ok()?.strip_suffix(closed::IMPORTED));
             !matches!(mutation.write, Write::Delete)
                 && name.is_some_and(|name| self.namespaces.contains(name))
         })

@@ -9,12 +9,9 @@ use std::io;
 
 use clinch_types::{ActorError, CallError, Target, Version, code, group};
 
-use super::closed::Closed;
+use super::closed::{Closed, IMPORTED, REMOVED};
 use super::state::{Copies, CopiesState};
 use crate::regions::moves::{self, Moves};
-
-/// The end of the key of an import's mark.
-pub(super) const IMPORTED: &str = " imported";
 
 /// The namespaces that one version of the cluster state does not serve.
 #[derive(Debug, Clone, Default)]
@@ -74,7 +71,7 @@ pub(crate) fn is_removal(error: &CallError) -> bool {
 
 impl Copies<'_> {
     pub(super) fn load_removed(&mut self) -> io::Result<()> {
-        self.state.removed = Closed::load(self.commit, self.context, " removed")?;
+        self.state.removed = Closed::load(self.commit, self.context, REMOVED)?;
         self.state.importing.closed = Closed::load(self.commit, self.context, IMPORTED)?;
         // No actor is awake yet, and no send is loaded.
         self.learn_removed();
