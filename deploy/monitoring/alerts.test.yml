@@ -559,6 +559,46 @@ tests:
         eval_time: 40m
         exp_samples: []
 
+  - name: old failures, with a new Prometheus, missed scrapes and a long gap, and then a failure during a gap
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x19 0 1 0 1 0 1 0 1 0 1x10 _x20 1x19 _x20 1x9}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x39 _x20 1x19 _x20 1x9}
+      - {series: 'up{job="clinch", cluster="shop", instance="b"}', values: 1x110}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="b"}', values: 1x110}
+      - series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="a", class="2xx"}'
+        values: 1+1x19 stale 21 stale 22 stale 23 stale 24 stale 25+1x10 _x20 36+1x19 _x20 56+1x9
+      - series: 'clinch_actor_failures_total{job="clinch", cluster="shop", instance="a", type="order", kind="call"}'
+        values: 1x19 stale 1 stale 1 stale 1 stale 1 stale 1x10 _x20 1x19 _x20 2x9
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 45m
+        exp_samples: []
+      - expr: *fired
+        eval_time: 99m
+        exp_samples: []
+      - expr: *failing
+        eval_time: 101m
+        exp_samples:
+          - {labels: '{alertname="ClinchActorsFail", type="order", kind="call"}', value: 1}
+
+  - name: work waits for a runner during a deploy, and later for good, while scrapes are missed
+    interval: 15s
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x120}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x120}
+      - {series: 'clinch_runner_missing{cluster="shop", instance="a"}', values: 0x120}
+      - series: 'clinch_runner_missing{cluster="shop", instance="a", actor_namespace="default", pool="jobs", type="invoice"}'
+        values: _x20 1x4 stale _x54 1x7 stale 1x6 stale 1x6 stale
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 19m
+        exp_samples: []
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchRunnersMissing"}', value: 1}
+
   - name: one turn is long and a backlog is short, and later an actor hangs again and again while sends to it wait
     interval: 1m
     input_series:

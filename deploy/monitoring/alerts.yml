@@ -40,6 +40,16 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the HTTP requests fail with 5xx."
           runbook: docs/guide/runbook.md#clinchrequestsfail
 
+      # The range bridges a missed scrape.
+      - alert: ClinchRunnersMissing
+        expr: max by (cluster, actor_namespace, pool) (max_over_time(clinch_runner_missing[1m])) > 0
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Pool {{ $labels.pool }} of namespace {{ $labels.actor_namespace }} has work, and no runner for it."
+          runbook: docs/guide/runbook.md#clinchrunnersmissing
+
       # By instance, so that the stops of a rolling restart do not add up.
       - alert: ClinchNodeDown
         expr: max by (cluster, instance) (up{job="clinch"}) == 0
@@ -80,11 +90,16 @@ groups:
           runbook: docs/guide/runbook.md#clinchmembermissing
 
       # Each scrape raises this counter, and each start resets it. A node that lives for less than two scrapes shows only in `up`.
+      # So do missed scrapes, but then the counter has risen with each scrape that has succeeded.
       - alert: ClinchNodeRestarts
         expr: |
           max by (cluster, instance) (
             resets(clinch_gateway_requests_total{class="2xx"}[15m]) >= 4
-            or changes(up{job="clinch"}[15m]) >= 8
+            or changes(up{job="clinch"}[15m]) >= 8 unless on (cluster, instance) (
+              sum_over_time(up{job="clinch"}[15m]) - on (cluster, instance) (
+                changes(clinch_gateway_requests_total{class="2xx"}[15m]) - resets(clinch_gateway_requests_total{class="2xx"}[15m])
+              ) < 4
+            )
           )
         labels:
           severity: warning
@@ -208,12 +223,17 @@ groups:
           summary: The cluster is being restored, or is restored and not resumed. Its schedules and workflows wait.
           runbook: docs/guide/runbook.md#clinchquiet
 
-      # A series that appears with its first failure has no increase, so the second line looks for those.
+      # `increase` misses a series that appears with its first failure, and a failure during a long gap. So the second part compares with the
+      # last known value. It leaves out what a target has had since its first scrape.
       - alert: ClinchActorsFail
         expr: |
           sum by (cluster, type, kind) (
             increase(clinch_actor_failures_total{kind!="step"}[15m]) > 0
-            or (clinch_actor_failures_total{kind!="step"} > 0 unless clinch_actor_failures_total offset 15m)
+            or (
+              clinch_actor_failures_total{kind!="step"} > 0
+              unless clinch_actor_failures_total == last_over_time(clinch_actor_failures_total[1d] offset 15m)
+              unless count_over_time(clinch_actor_failures_total[15m]) >= on (cluster, instance) group_left count_over_time(up{job="clinch"}[1d])
+            )
           )
         labels:
           severity: warning

@@ -17,6 +17,7 @@
 //! - `callers`: the side of the gateway, which finds or starts the actor;
 //! - `calls`: running, ended and failed calls, for operators;
 //! - `failed_work`: schedules and messages that have failed for good;
+//! - `unserved`: work that has found no runner;
 //! - `keyed`: calls with an idempotency key;
 //! - `serverless`: runners that connect when they are asked to;
 //! - `sql`: SQLite on the pages of an actor, for runners that have none and for operators;
@@ -41,6 +42,7 @@ mod socket;
 mod sql;
 mod storage;
 mod tunnel;
+mod unserved;
 
 pub use callers::{ActorSocket, HostedActor, NO_RUNNER, OnDestroy, Request, Response, SocketEvent, Upload};
 pub use calls::{ActorCalls, EndedCall, FailedCall, ON_QUEUE_SEND, ON_REQUEST, Report, RunningCall, Watch};
@@ -58,6 +60,7 @@ pub use runners::{ActionCodec, ClusterView, NODE_STOP_MAX, Parts, Runners};
 pub use socket::{CLIENT_MESSAGE_MAX, Connecting, MESSAGE_MAX, SKIP_READY_WAIT};
 pub use storage::{DEFAULT_POOL, HostedDatabase, creation_input, import};
 pub use tunnel::WINDOW;
+pub use unserved::PoolWork;
 
 /// For a user who finds no runner. RivetKit does not print that it is refused, and another node may have refused it.
 pub const REFUSAL_HINT: &str = "A runner without the preload of `clinch runner` is refused, as with a bare `node server.mjs` or a \

@@ -16,6 +16,7 @@ use clinch_types::{
     ActorError, ActorId, CallError, Clock, NodeId, RegionId, Target, WallMs, codec, hosted, kind,
 };
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -32,6 +33,7 @@ use crate::storage::import::origins::OriginCache;
 use crate::storage::messages::{Found, Query};
 use crate::storage::{Record, SocketId, UNPATCHER, query};
 use crate::tunnel::Links;
+use crate::unserved::{PoolWork, Unserved};
 
 /// Timeout of a request to another node.
 const PEER_MAX: Duration = Duration::from_secs(1);
@@ -112,6 +114,7 @@ pub struct Runners {
     pub(crate) places: Places,
     pub(crate) sleepers: Sleepers,
     pub(crate) calls: Calls,
+    pub(crate) unserved: Unserved,
     pub(crate) failed_starts: FailedStarts,
     pub(crate) web: Web,
     #[cfg(feature = "sql")]
@@ -181,6 +184,7 @@ impl Runners {
             places: Places::default(),
             sleepers: Sleepers::default(),
             calls: Calls::new(parts.troubles),
+            unserved: Unserved::default(),
             failed_starts: FailedStarts::default(),
             web: Web::default(),
             #[cfg(feature = "sql")]
@@ -319,6 +323,11 @@ impl Runners {
             self.directory.all(|runner| runner.node == self.node).len(),
             self.sockets.actors(),
         )
+    }
+
+    /// The work that has lately found no runner on this node, and still has none.
+    pub fn unserved(&self) -> Vec<PoolWork> {
+        self.unserved.list(&self.list(None), Instant::now())
     }
 
     /// Begins to move the actors of a runner away. It gets no more while its socket lasts. Returns whether its node has confirmed that.

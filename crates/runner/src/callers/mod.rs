@@ -398,7 +398,12 @@ impl Call<'_> {
         }
         let reason = runners.no_runner(actor, &found.pool);
         match self.without_runner.get_or_insert_with(Instant::now).elapsed() >= RUNNER_WAIT {
-            true => Err(ActorError::new(group::GUARD, NO_RUNNER, reason).into()),
+            true => {
+                runners
+                    .unserved
+                    .note(actor, &found.pool, wanted.only_in, Instant::now());
+                Err(ActorError::new(group::GUARD, NO_RUNNER, reason).into())
+            }
             false => Ok(Located::Wait(reason)),
         }
     }
@@ -609,6 +614,7 @@ impl Runners {
             {
                 break;
             }
+            self.unserved.note(actor, pool, only_in, Instant::now());
             // The first runner may be allowed, wherever it is.
             let awaited = only_in.filter(|_| is_ready(None));
             drop(tokio::time::timeout(POOL_LOOK, self.directory.until_ready(actor, pool, awaited)).await);

@@ -214,6 +214,7 @@ impl NodeBackend {
         let (runners, hosted) = self.runners.load();
         text += &scrape::gauge(scrape::RUNNERS, runners);
         text += &scrape::gauge(scrape::HOSTED_ACTORS, hosted);
+        text += &scrape::of_unserved(&self.runners.unserved());
         let (calls, runners) = (&self.overview.dispatcher.calls, self.runners.list(None));
         let rust = self.registry.types().map(|kind| -> &str { kind.name() });
         let hosted = runners

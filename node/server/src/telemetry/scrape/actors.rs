@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 
 use clinch_actor::trouble::{Kind, TypeTroubles};
+use clinch_runner::PoolWork;
 use clinch_shard::overview::TypeTotals;
 
 use super::names::{
     ACTOR_CALL_DURATION, ACTOR_CALL_ERRORS, ACTOR_CALLS, ACTOR_FAILURES, ACTOR_STUCK_TURNS, Computed,
-    SENDS_OLDEST_AGE, SENDS_PENDING,
+    RUNNER_MISSING, SENDS_OLDEST_AGE, SENDS_PENDING,
 };
 
 /// Writes one metric after the other. Writing into a String does not fail.
@@ -27,10 +28,7 @@ impl Text {
 
     /// `suffix` follows the name of the metric, and `labels` follow the type.
     fn sample(&mut self, suffix: &str, actor_type: &str, labels: &str, value: impl Display) {
-        let escaped = actor_type
-            .replace('\\', r"\\")
-            .replace('"', "\\\"")
-            .replace('\n', r"\n");
+        let escaped = escaped(actor_type);
         let _ = writeln!(
             self.out,
             "{}{suffix}{{type=\"{escaped}\"{labels}}} {value}",
@@ -50,6 +48,34 @@ impl Text {
             self.sample("", name, "", value(numbers));
         }
     }
+}
+
+fn escaped(label: &str) -> String {
+    label
+        .replace('\\', r"\\")
+        .replace('"', "\\\"")
+        .replace('\n', r"\n")
+}
+
+/// The sample with empty labels is always there. The label is not `namespace`, because Kubernetes gives that one to each target.
+pub(crate) fn of_unserved(unserved: &[PoolWork]) -> String {
+    let mut text = Text {
+        out: String::new(),
+        name: "",
+    };
+    text.begin(RUNNER_MISSING, "gauge");
+    let labels = |namespace: &str, pool: &str| {
+        format!(
+            ",actor_namespace=\"{}\",pool=\"{}\"",
+            escaped(namespace),
+            escaped(pool)
+        )
+    };
+    text.sample("", "", &labels("", ""), 0);
+    for work in unserved {
+        text.sample("", &work.name, &labels(&work.namespace, &work.pool), 1);
+    }
+    text.out
 }
 
 pub(crate) fn of_actors(

@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 use metrics::{describe_counter, describe_gauge, describe_histogram};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
 
-pub(crate) use self::actors::of_actors;
+pub(crate) use self::actors::{of_actors, of_unserved};
 pub(crate) use self::names::{
     AUTOMATIC_BACKUPS, CERTIFICATE_END, DISK_FREE, DISK_SIZE, HOSTED_ACTORS, LAST_BACKUP, NODE_PROBLEM,
     NODES, NODES_DOWN, QUIET, READY, RUNNERS, SHARDS, SHARDS_WITHOUT_OWNER, VIEW_BYTES, VIEW_LAG,

@@ -111,6 +111,10 @@ pub(crate) const RUNNERS: Computed = (
     "clinch_runners",
     "Runners of TypeScript actors that are connected to this node.",
 );
+pub(super) const RUNNER_MISSING: Computed = (
+    "clinch_runner_missing",
+    "1 if actors of this type have work, and their pool has no runner for them.",
+);
 pub(crate) const HOSTED_ACTORS: Computed = (
     "clinch_hosted_actors",
     "Actors that the runners of this node run.",
