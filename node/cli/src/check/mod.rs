@@ -7,6 +7,7 @@ mod database;
 mod judge;
 pub(super) mod pages;
 mod report;
+mod unread;
 
 use clinch_actor::Registry;
 use clinch_client::HttpClient;
@@ -20,7 +21,7 @@ use super::exit::{Failure, Outcome};
 use super::remote::Common;
 use super::terminal::print;
 
-/// Say which stored states, schedules, workflows and databases this program would misread
+/// Say which stored states, schedules, workflows and databases of Rust actors this program would misread
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Example:\n  clinch actors check --gateway http://10.0.0.1:6420\n\n\
@@ -31,6 +32,9 @@ pub(crate) struct Args {
     /// Only this namespace; default: all
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
+    /// Pass although there are TypeScript actors, which cannot be checked
+    #[arg(long)]
+    rust_only: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -38,9 +42,9 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
     let (client, namespace) = (args.common.remote.client()?, args.namespace.as_deref());
     let mut report = Report::default();
-    if let Err(mut error) = check_all(&client, namespace, registry, &mut report).await {
+    if let Err(mut error) = check_all(&client, args, registry, &mut report).await {
         if namespace.is_none() && error.is("api", code::FORBIDDEN) {
-            error.message += " (all namespaces need a secret token for all; --namespace checks one)";
+            error.message += " (all namespaces need a secret token for all, and on 0.1.3 an admin token or --rust-only; --namespace checks one)";
         }
         return Err(error.into());
     }
@@ -53,11 +57,11 @@ pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
 
 async fn check_all(
     client: &HttpClient,
-    namespace: Option<&str>,
+    args: &Args,
     registry: &Registry,
     report: &mut Report,
 ) -> Result<(), ActorError> {
-    let mut pages = Pages::of_contents(client, namespace);
+    let mut pages = Pages::of_contents(client, args.namespace.as_deref());
     let mut judge = Judge { registry, report };
     // The last actor, whose rows may go on in the next page.
     let mut open: Option<StoredActor> = None;
@@ -81,5 +85,9 @@ async fn check_all(
         }
     }
     open.iter().for_each(|whole| judge.whole_actor(whole));
+    if !args.rust_only {
+        let namespaces = args.namespace.clone().map(|only| vec![only]).or(pages.namespaces);
+        judge.report.unread = unread::types(client, namespaces).await?;
+    }
     Ok(())
 }

@@ -7,6 +7,7 @@ use clinch_shard::stored::StoredActor;
 use clinch_types::{ActorError, ActorId, code};
 use http::Method;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 /// Attempts for a page that the gateway refuses because of its load or its limits, and the pause between them.
 const ATTEMPTS: u32 = 20;
@@ -18,12 +19,15 @@ pub(crate) struct Pages<'a> {
     query: String,
     /// `None` after the last page.
     cursor: Option<String>,
+    /// The namespaces that were read, after the last page. A gateway of 0.1.3 does not name them.
+    pub(super) namespaces: Option<Vec<String>>,
 }
 
 #[derive(Deserialize)]
 struct Page {
     actors: Vec<StoredActor>,
     cursor: Option<String>,
+    namespaces: Option<Vec<String>>,
 }
 
 impl<'a> Pages<'a> {
@@ -35,6 +39,7 @@ impl<'a> Pages<'a> {
             client,
             query,
             cursor,
+            namespaces: None,
         }
     }
 
@@ -60,26 +65,29 @@ impl<'a> Pages<'a> {
             return Ok(None);
         };
         let path = format!("/actors/stored?{}&cursor={}", self.query, percent_encode(cursor));
-        let mut attempts = 1;
-        let answer = loop {
-            match self.client.request(Method::GET, &path, None).await {
-                Err(error)
-                    if matches!(&*error.code, code::OVERLOADED | "rate_limit") && attempts < ATTEMPTS =>
-                {
-                    attempts += 1;
-                    tokio::time::sleep(PAUSE).await;
-                }
-                answer => break answer?,
-            }
-        };
-        let page: Page = serde_json::from_value(answer).map_err(|error| {
-            ActorError::new(
-                "api",
-                "bad_response",
-                format!("the gateway's page cannot be read: {error}"),
-            )
-        })?;
-        self.cursor = page.cursor;
+        let page: Page = get(self.client, &path).await?;
+        (self.cursor, self.namespaces) = (page.cursor, page.namespaces);
         Ok(Some(page.actors))
     }
+}
+
+/// Asks again while the gateway refuses because of its load or its limits.
+pub(super) async fn get<T: DeserializeOwned>(client: &HttpClient, path: &str) -> Result<T, ActorError> {
+    let mut attempts = 1;
+    let answer = loop {
+        match client.request(Method::GET, path, None).await {
+            Err(error) if matches!(&*error.code, code::OVERLOADED | "rate_limit") && attempts < ATTEMPTS => {
+                attempts += 1;
+                tokio::time::sleep(PAUSE).await;
+            }
+            answer => break answer?,
+        }
+    };
+    serde_json::from_value(answer).map_err(|error| {
+        ActorError::new(
+            "api",
+            "bad_response",
+            format!("the gateway's page cannot be read: {error}"),
+        )
+    })
 }

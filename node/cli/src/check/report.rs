@@ -2,7 +2,7 @@
 //!
 //! Invariant: the size of a report does not grow with the number of actors.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use clinch_shard::stored::StoredActor;
@@ -20,6 +20,9 @@ const CAUSES_MAX: usize = 32;
 const FOUND_MAX: usize = 400;
 /// The code of the only finding that is no fault of the program.
 const UNCHECKED_DATABASE: &str = "unchecked-database";
+/// What no check reads.
+const NEVER_READ: &str =
+    "never checked: KV entries, items of collections, queue messages, pending sends and TypeScript actors";
 
 /// What this program would misread of one actor.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -160,6 +163,8 @@ struct Finding {
 pub(super) struct Report {
     pub(super) actors: u64,
     pub(super) schedules: u64,
+    /// The TypeScript types that have actors.
+    pub(super) unread: BTreeSet<String>,
     /// By type and code, and then by cause.
     findings: BTreeMap<(String, &'static str), BTreeMap<String, Finding>>,
 }
@@ -199,9 +204,20 @@ impl Report {
         self.findings.values().flat_map(BTreeMap::values)
     }
 
+    /// What is stored and could not be checked, with the remedy.
+    fn unchecked(&self) -> Option<String> {
+        let names = Vec::from_iter(self.unread.iter().map(String::as_str)).join(", ");
+        (!self.unread.is_empty()).then(|| {
+            format!(
+                "the TypeScript actors of {names}, because only a runner has their code. Test that code with a restored backup, \
+                 and pass --rust-only"
+            )
+        })
+    }
+
     /// Why the check has failed, if it has.
     pub(super) fn failure(&self) -> Option<String> {
-        let is_complete = self.findings.is_empty();
+        let is_complete = self.unread.is_empty() && self.findings.is_empty();
         match self
             .findings()
             .filter(|finding| finding.code != UNCHECKED_DATABASE)
@@ -221,8 +237,7 @@ impl Report {
             "actors": self.actors,
             "schedules": self.schedules,
             "findings": self.findings().collect::<Vec<_>>(),
-            // Scripts read this member.
-            "unchecked": null,
+            "unchecked": self.unchecked(),
         })
     }
 
@@ -238,7 +253,11 @@ impl Report {
             let _ = writeln!(out, "  remedy: {}\n", visible(&finding.remedy));
         }
         let (actors, schedules) = (counted(self.actors, "actor"), counted(self.schedules, "schedule"));
-        out + &match self.findings.is_empty() {
+        let _ = match self.unchecked() {
+            Some(unchecked) => writeln!(out, "not checked: {}", visible(&unchecked)),
+            None => writeln!(out, "{NEVER_READ}"),
+        };
+        out + &match self.failure().is_none() {
             true => format!("checked {actors} and {schedules}: this program reads all of them"),
             false => format!("checked {actors} and {schedules}"),
         }
@@ -267,6 +286,19 @@ mod tests {
             key: format!("k\u{1b}{number}"),
             id: number.to_string(),
         }
+    }
+
+    #[test]
+    fn report_does_not_approve_types_that_were_not_read() {
+        let mut report = Report::default();
+        assert!(report.failure().is_none() && report.as_json()["unchecked"].is_null());
+        report.unread.insert("cart".to_owned());
+        let text = report.as_text();
+        assert!(
+            text.contains("TypeScript actors of cart") && !text.contains("reads all"),
+            "{text}"
+        );
+        assert!(report.failure().is_some() && report.as_json()["unchecked"].is_string());
     }
 
     #[test]

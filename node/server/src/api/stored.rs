@@ -39,7 +39,7 @@ impl NodeBackend {
             .map_or_else(|| self.namespaces(), |only| vec![only]);
         let (map, homes) = self.router.maps();
         let Some(&shard) = shards_of(&map, &homes, &namespaces).range(first..).next() else {
-            return Ok(json!({ "actors": [], "cursor": null }));
+            return Ok(json!({ "actors": [], "cursor": null, "namespaces": namespaces }));
         };
         let query = StoredQuery {
             namespace,
