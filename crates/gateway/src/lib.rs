@@ -46,6 +46,7 @@ mod server;
 mod socket;
 mod state;
 mod table;
+mod trace_headers;
 
 pub use self::http::address::input_in_query;
 pub use self::http::cors::as_sent as origins_as_sent;

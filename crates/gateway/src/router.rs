@@ -226,7 +226,7 @@ pub fn embedded(
 fn answer(gateway: &Arc<Gateway>, mut request: Request) -> impl Future<Output = Response> {
     add_http1_headers(&mut request);
     request.headers_mut().remove(&caller::SUBJECT);
-    hosted::take_spare_trace(request.headers_mut());
+    crate::trace_headers::settle(request.headers_mut());
     let reloaded = gateway.backend.allowed_origins();
     let allowed_origins = reloaded.as_deref().unwrap_or(&gateway.config.allowed_origins);
     let screened = access::screen(gateway, &mut request, allowed_origins);

@@ -8,7 +8,9 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::routing::post;
 use clinch::HttpClient;
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTracePartialSuccess, ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use prost::Message as _;
@@ -202,6 +204,52 @@ async fn a_collector_that_is_down_is_logged_once_and_slows_no_call() {
     );
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn spans_keep_the_name_of_their_service_and_rejected_ones_are_counted() {
+    let (sender, mut requests) = mpsc::unbounded_channel();
+    let reject = move |body: Bytes| {
+        let _ = sender.send(ExportTraceServiceRequest::decode(body).expect("protobuf of OTLP"));
+        let partial_success = Some(ExportTracePartialSuccess {
+            rejected_spans: 1,
+            error_message: "too old".to_owned(),
+        });
+        std::future::ready(ExportTraceServiceResponse { partial_success }.encode_to_vec())
+    };
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    let router = Router::new().route("/v1/traces", post(reject));
+    tokio::spawn(async move { axum::serve(listener, router).await });
+    let dir = tempfile::tempdir().unwrap();
+    let variables = [
+        ("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint.as_str()),
+        ("OTEL_SERVICE_NAME", ""),
+        ("OTEL_RESOURCE_ATTRIBUTES", "service.name=shop"),
+    ];
+    let node = Misbehaving::start(dir.path(), dir.path().join("log"), &variables);
+    assert_eq!(
+        node.send(Misbehaving::call("a", "forward", json!([["b"]])))
+            .await
+            .0,
+        200
+    );
+    let request = timeout(PATIENCE, requests.recv()).await.unwrap().unwrap();
+    let resource = format!("{:?}", request.resource_spans[0].resource);
+    assert!(
+        resource.contains("\"shop\"") && !resource.contains("\"clinch\""),
+        "{resource}"
+    );
+    wait_until("the rejection is logged", || {
+        node.node.stderr().contains("too old").then_some(())
+    });
+    let mut curl = std::process::Command::new("curl");
+    curl.args(["-s", &format!("http://{}/metrics", node.address)]);
+    let metrics = text(&run_command(curl, PATIENCE).stdout);
+    let dropped = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix("clinch_spans_dropped_total "));
+    assert!(dropped.is_some_and(|count| count != "0"), "{metrics}");
+}
+
 /// The spans that a collector has received so far.
 struct Received {
     requests: mpsc::UnboundedReceiver<ExportTraceServiceRequest>,
@@ -323,8 +371,8 @@ async fn endpoint_that_a_node_cannot_use_gets_a_warning_and_stops_no_command() {
 }
 
 #[test]
-fn node_says_that_it_exports_traces_unless_the_exporter_is_none() {
-    for (exporter, exports) in [("otlp", true), ("none", false)] {
+fn node_says_that_it_exports_traces_only_if_the_exporters_include_otlp() {
+    for (exporter, exports) in [("console, otlp", true), ("console", false), ("none", false)] {
         let dir = tempfile::tempdir().unwrap();
         let variables = [
             ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:1"),

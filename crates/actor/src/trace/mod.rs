@@ -129,8 +129,15 @@ pub struct HostedSpan {
 }
 
 impl HostedSpan {
-    /// Begins the span. The id of an actor may not be known before its first answer.
-    pub fn begin(id: Option<ActorId>, name: &str, key: &Key, action: &str, source: Option<Source>) -> Self {
+    /// Begins the span. The id of an actor may not be known before its first answer. `state` is the header `tracestate`.
+    pub fn begin(
+        id: Option<ActorId>,
+        name: &str,
+        key: &Key,
+        action: &str,
+        source: Option<Source>,
+        state: Option<&str>,
+    ) -> Self {
         let span = tracing::debug_span!(
             target: SPANS,
             parent: None,
@@ -144,7 +151,7 @@ impl HostedSpan {
             actor.key = shown_key(key),
             code = action,
         );
-        let context = begin(&span, source.as_slice(), None).or_else(|| source?.parent());
+        let context = begin(&span, source.as_slice(), state).or_else(|| source?.parent());
         Self {
             span,
             context,

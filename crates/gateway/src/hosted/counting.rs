@@ -50,9 +50,12 @@ pub(super) fn watch<'a>(hosted: &Hosted<'a>, address: &Address, headers: &mut He
         "request" => ON_REQUEST.into(),
         _ => return None,
     };
-    let watch = hosted
-        .runners
-        .watch(&hosted.actor, &what, Watch::source_in(headers));
+    let watch = hosted.runners.watch(
+        &hosted.actor,
+        &what,
+        Watch::source_in(headers),
+        Watch::state_in(headers),
+    );
     watch.pass_trace(headers);
     Some(watch)
 }
@@ -150,7 +153,10 @@ impl<'a> SocketCalls<'a> {
                 self.pending.pop_first();
             }
             let name = name[..name.floor_char_boundary(NAME_MAX)].to_owned();
-            let watch = self.hosted.runners.watch(&self.hosted.actor, &name, self.source);
+            let watch = self
+                .hosted
+                .runners
+                .watch(&self.hosted.actor, &name, self.source, None);
             let call = Pending {
                 what: name,
                 began: Instant::now(),

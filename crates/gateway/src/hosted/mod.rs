@@ -17,7 +17,7 @@ use clinch_runner::{
     Headers, HostedActor, Runners, SKIP_READY_WAIT, UnknownPools, check_pool_name, creation_input,
 };
 use clinch_types::{ActorId, CallError, CreateSpec, Target, code, group, hosted};
-use http::{HeaderMap, HeaderName};
+use http::HeaderMap;
 
 pub use self::from_rust::ACTION_CODEC;
 pub(crate) use self::request::{answer, inspect};
@@ -55,15 +55,6 @@ const TEST_MODE_TOKEN: &str = "token";
 pub(crate) struct Hosted<'a> {
     pub(crate) runners: &'a Arc<Runners>,
     pub(crate) actor: HostedActor,
-}
-
-/// Makes the spare header of the preload the `traceparent` of a request that has none. The preload uses it beside a program's own
-/// OpenTelemetry, which may add a `traceparent` later.
-pub(crate) fn take_spare_trace(headers: &mut HeaderMap) {
-    const SPARE: HeaderName = HeaderName::from_static("x-clinch-traceparent");
-    if let Some(spare) = headers.remove(SPARE) {
-        headers.entry("traceparent").or_insert(spare);
-    }
 }
 
 /// Whether [`find`] is worth asking. It costs next to nothing.

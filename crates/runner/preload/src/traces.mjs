@@ -1,37 +1,57 @@
-// Carries the `traceparent` of a call on to the calls that its handler makes.
+// Carries the trace context of a call on to the spans and the calls that its handler makes.
 //
 // An action does not get the headers of its request. Both have the ray id, which the node adds to a traced request that has none.
 
 /** @import { Handler } from "./handler.mjs" */
 /** @import { Native } from "./wrap.mjs" */
+/** @typedef {{ traceparent: string, tracestate?: string }} Trace */
 
 const TRACEPARENT = "traceparent";
 /** A gateway takes this header for `traceparent`, if a request lacks that. */
 const SPARE_TRACEPARENT = "x-clinch-traceparent";
+/** Where all copies of `@opentelemetry/api` find what an SDK has registered. */
 const OPEN_TELEMETRY = Symbol.for("opentelemetry.js.api.1");
 /** RivetKit passes this header on to all calls that a call causes. */
 export const RAY_ID = "x-rivet-ray-id";
 /** A request that fails before its action leaves its entry behind. */
 const TRACES_MAX = 1024;
 
-/** @type {{ key: string, trace: string }[]} The requests whose actions have not begun, oldest first. */
+/** @type {{ key: string, trace: Trace }[]} The requests whose actions have not begun, oldest first. */
 const traced = [];
+
+/** @type {(headers: Native) => Trace | undefined} */
+const traceIn = (headers) => (headers?.traceparent ? { traceparent: headers.traceparent, tracestate: headers.tracestate } : undefined);
 
 /** @param {Native} payload That of `onBeforeConnect`. */
 export function noteTrace({ ctx, request: { headers } }) {
-  const trace = headers?.[TRACEPARENT];
+  const trace = traceIn(headers);
   if (trace && traced.push({ key: ctx.actorId() + headers[RAY_ID], trace }) > TRACES_MAX) traced.shift();
 }
 
 /**
  * @param {Handler} handler
  * @param {Native} payload
- * @returns {string | undefined}
+ * @returns {Trace | undefined}
  */
 export function takeTrace({ gate }, { ctx, request, args, output }) {
   const ray = args && !output && traced.length > 0 && ctx.invocationTraceContext?.()?.rayId;
   const at = ray ? traced.findIndex(({ key }) => key === gate.actorId + ray) : -1;
-  return at < 0 ? request?.headers?.[TRACEPARENT] : traced.splice(at, 1)[0].trace;
+  return at < 0 ? traceIn(request?.headers) : traced.splice(at, 1)[0].trace;
+}
+
+/** @type {{ keys: (trace: Trace) => string[], get: (trace: Native, name: string) => unknown }} */
+const GETTER = { keys: Object.keys, get: (trace, name) => trace[name] };
+
+/**
+ * Makes the call the parent of the spans that the program's own OpenTelemetry begins in this callback.
+ * @template {Function} F
+ * @param {Handler} handler
+ * @param {F} callback
+ * @returns {F}
+ */
+export function inTrace({ trace }, callback) {
+  const api = trace && Reflect.get(globalThis, OPEN_TELEMETRY);
+  return api?.context && api.propagation ? api.context.bind(api.propagation.extract(api.context.active(), trace, GETTER), callback) : callback;
 }
 
 /**
@@ -40,5 +60,7 @@ export function takeTrace({ gate }, { ctx, request, args, output }) {
  * @param {Handler} handler
  */
 export function passTrace(headers, { trace }) {
-  if (trace && !headers.has(TRACEPARENT)) headers.set(Reflect.get(globalThis, OPEN_TELEMETRY) ? SPARE_TRACEPARENT : TRACEPARENT, trace);
+  if (!trace || headers.has(TRACEPARENT)) return;
+  headers.set(Reflect.get(globalThis, OPEN_TELEMETRY) ? SPARE_TRACEPARENT : TRACEPARENT, trace.traceparent);
+  if (trace.tracestate) headers.set("tracestate", trace.tracestate);
 }

@@ -224,7 +224,7 @@ impl Runners {
     ) -> Result<Answer, CallError> {
         let mut request = (self.codec.request)(name, args)?;
         crate::failed_work::add_secret(name, args, &mut request.headers);
-        let watch = self.watch(actor, name, source);
+        let watch = self.watch(actor, name, source, None);
         watch.pass_trace(&mut request.headers);
         let key = key.map(|key| CallKey::of_action(key, name));
         let result = self.answer_to(actor, request, key, timeout).await;

@@ -60,11 +60,17 @@ pub struct Watch<'a> {
 }
 
 impl Runners {
-    /// Notes that a call of this action or hook begins.
-    pub fn watch(&self, actor: &HostedActor, what: &str, source: Option<Source>) -> Watch<'_> {
+    /// Notes that a call of this action or hook begins. `state` is as from [`Watch::state_in`].
+    pub fn watch(
+        &self,
+        actor: &HostedActor,
+        what: &str,
+        source: Option<Source>,
+        state: Option<&str>,
+    ) -> Watch<'_> {
         let (subject, what) = (actor.subject(), cut(what, NAME_MAX));
         let id = subject.id.or_else(|| self.last_id_of(actor));
-        let span = HostedSpan::begin(id, &subject.name, &subject.key, &what, source);
+        let span = HostedSpan::begin(id, &subject.name, &subject.key, &what, source, state);
         let began = Instant::now();
         let number = self.calls.log.lock().begin(Call { subject, what, began });
         self.calls.has_work.notify_one();
@@ -81,6 +87,12 @@ impl Watch<'_> {
     /// The caller's span, if these headers name one.
     pub fn source_in(headers: &Headers) -> Option<Source> {
         trace_in(headers).map(Source::Parent)
+    }
+
+    /// The `tracestate` among these headers.
+    pub fn state_in(headers: &Headers) -> Option<&str> {
+        let (_, state) = headers.iter().find(|(name, _)| name == "tracestate")?;
+        Some(state.as_str())
     }
 
     /// Makes the span of this call the parent of what the runner does for a request with these headers.

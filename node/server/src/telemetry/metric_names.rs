@@ -8,7 +8,7 @@ pub(crate) const REPLICAS: &str = "clinch_replicas";
 pub(crate) const OWNER_CHANGES: &str = "clinch_shard_owner_changes_total";
 /// Seconds since the copy of a shard of another region last had everything that was acknowledged there.
 pub(crate) const COPY_AGE: &str = "clinch_copy_age_seconds";
-/// Spans of turns that were dropped, because the collector did not answer or was too slow.
+/// Spans of turns that were dropped, because the collector did not answer, was too slow or rejected them.
 #[cfg(feature = "otlp")]
 pub(crate) const SPANS_DROPPED: &str = "clinch_spans_dropped_total";
 /// Lines of the log that were dropped, by `kind`: audit | other.

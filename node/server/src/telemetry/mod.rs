@@ -9,6 +9,8 @@ mod log_queue;
 pub(crate) mod metric_names;
 #[cfg(feature = "otlp")]
 pub mod otlp;
+#[cfg(feature = "otlp")]
+mod rejections;
 pub(crate) mod scrape;
 pub(crate) mod start_stage;
 #[cfg(feature = "otlp")]

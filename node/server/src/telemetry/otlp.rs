@@ -24,12 +24,13 @@ use clinch_actor::trace::SPANS;
 use clinch_client::Trust;
 use clinch_types::text;
 use metrics::counter;
-use opentelemetry::Context;
 use opentelemetry::trace::TracerProvider as _;
+use opentelemetry::{Context, Key, Value};
 use opentelemetry_http::hyper::HyperClient;
 use opentelemetry_otlp::{SpanExporter, WithExportConfig as _, WithHttpConfig as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
+use opentelemetry_sdk::resource::{EnvResourceDetector, ResourceDetector as _};
 use opentelemetry_sdk::trace::{SdkTracerProvider, Span, SpanData, SpanExporter as _, SpanProcessor};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -40,6 +41,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::registry::LookupSpan;
 
 use super::metric_names::SPANS_DROPPED;
+use super::rejections::CountingRejections;
 
 /// The standard variables with the address of the collector.
 const ENDPOINTS: [&str; 2] = [
@@ -71,7 +73,7 @@ pub struct Export {
 /// A layer that collects the spans of turns and no others, and the export that sends them. `None` if no variable names
 /// a collector. These standard variables are supported: `OTEL_EXPORTER_OTLP_ENDPOINT`, `.._TRACES_ENDPOINT`,
 /// `.._HEADERS`, `OTEL_SERVICE_NAME` (default: `clinch`), `OTEL_RESOURCE_ATTRIBUTES`, `OTEL_TRACES_SAMPLER`, `OTEL_SDK_DISABLED`,
-/// and `OTEL_TRACES_EXPORTER=none`.
+/// and `OTEL_TRACES_EXPORTER`, which must list `otlp` if it is set.
 ///
 /// # Errors
 /// When the address of the collector is no URL with `http://` or `https://`.
@@ -83,8 +85,12 @@ where
     let Some((name, endpoint)) = ENDPOINTS.iter().find_map(|name| Some((*name, set(name)?))) else {
         return Ok(None);
     };
-    let is = |name: &str, value: &str| set(name).is_some_and(|text| text.trim().eq_ignore_ascii_case(value));
-    if is("OTEL_SDK_DISABLED", "true") || is("OTEL_TRACES_EXPORTER", "none") {
+    let lists = |name: &str, value: &str| {
+        set(name).map(|text| text.split(',').any(|one| one.trim().eq_ignore_ascii_case(value)))
+    };
+    if lists("OTEL_SDK_DISABLED", "true") == Some(true)
+        || lists("OTEL_TRACES_EXPORTER", "otlp") == Some(false)
+    {
         return Ok(None);
     }
     anyhow::ensure!(
@@ -92,15 +98,19 @@ where
         "{name} is {:?}: it must begin with http:// or https://",
         text::without_credentials(&endpoint)
     );
-    let mut resource = Resource::builder();
-    if set("OTEL_SERVICE_NAME").is_none() {
-        resource = resource.with_service_name("clinch");
-    }
-    let resource = resource.build();
+    let service = set("OTEL_SERVICE_NAME")
+        .map(Value::from)
+        .or_else(|| EnvResourceDetector::new().detect().get(&Key::new("service.name")))
+        .unwrap_or_else(|| Value::from("clinch"));
+    let resource = Resource::builder().with_service_name(service).build();
     let connector = Trust::default().connector(&endpoint);
     let mut exporter = SpanExporter::builder()
         .with_http()
-        .with_http_client(HyperClient::new(connector, REQUEST_MAX, None))
+        .with_http_client(CountingRejections::new(HyperClient::new(
+            connector,
+            REQUEST_MAX,
+            None,
+        )))
         .with_timeout(REQUEST_MAX)
         .build()?;
     exporter.set_resource(&resource);

@@ -4,19 +4,23 @@ import { readFileSync } from "node:fs";
 const thrown = () => new Error("the stock cannot be read", { cause: new TypeError("the password is hunter2") });
 const isTold = (c, what) => readFileSync(process.env.WITNESS, "utf8").includes(`${c.key[0]} ${what}\n`);
 
+let inSpan = (work) => work();
+
 /** OpenTelemetry as a program sets it up. */
 async function ownTracing() {
 	const [{ NodeTracerProvider }, { UndiciInstrumentation }] = await Promise.all(["sdk-trace-node", "instrumentation-undici"].map((name) => import(`@opentelemetry/${name}`)));
+	const { trace } = await import("@opentelemetry/api");
 	new NodeTracerProvider().register();
+	inSpan = (work) => trace.getTracer("test").startActiveSpan("hop", (span) => work().finally(() => span.end()));
 	new UndiciInstrumentation({ ignoreRequestHook: ({ path }) => !isTold({ key: [/rvt-key=([^&]*)/.exec(path)?.[1]] }, "is instrumented") }).enable();
 }
 
 export async function buildActors({ actor, UserError, load }) {
 	if (process.env.OWN_TRACING) await ownTracing();
 	const { workflow } = await load("workflow");
-	const hop = (next) => actor({ actions: { take: (c, how) => c.client()[next].getOrCreate(c.key).take(how) } });
+	const hop = (next) => actor({ actions: { take: (c, how) => inSpan(() => c.client()[next].getOrCreate(c.key).take(how)) } });
 	const store = actor({
-		createConnState: (c) => ({ trace: c.request?.headers.get("traceparent") }),
+		createConnState: (c) => ({ trace: c.request?.headers.get("traceparent"), state: c.request?.headers.get("tracestate") }),
 		onCreate(c) {
 			if (isTold(c, "is refused")) throw new UserError("no such store");
 		},
@@ -29,11 +33,13 @@ export async function buildActors({ actor, UserError, load }) {
 				if (how === "refuse") throw new UserError("sold out", { code: "sold_out" });
 				while (how === "hang" && !isTold(c, "goes on")) await new Promise((resolve) => setTimeout(resolve, 50));
 				while (how === "block" && !isTold(c, "goes on"));
-				return c.conn.state.trace;
+				return how === "state" ? c.conn.state.state : c.conn.state.trace;
 			},
+			ask: async (_, url) => (await fetch(url, { headers: new Headers() })).json(),
 			plan: (c) => c.schedule.after(1, "spoil").then(() => {}),
 			// After a change it is not tried again.
 			spoil: (c) => c.kv.put("is spoilt", "yes").then(() => Promise.reject(thrown())),
+			tick: (c) => c.cron.every({ name: "tick", interval: 5000, action: "nap" }).then(() => {}),
 			nap: (c) => c.sleep(),
 		},
 	});

@@ -1,10 +1,13 @@
 // An actor three hops down fails, hangs and cannot start, and an operator finds it. The runner is at node 1, the callers at node 3, and
 // the operator at node 2.
 import { createHash } from "node:crypto";
+import { once } from "node:events";
+import { createServer } from "node:http";
 import { createClient } from "rivetkit-3.0.0/client";
 import { assert, unique, until } from "../lib/checks.mjs";
 
 const KINDS = ["admin", "publishable", "secret", "runner"];
+const TRACE = { traceparent: `00-${"ab".repeat(16)}-${"cd".repeat(8)}-01`, tracestate: "shop=1,bank=2" };
 const CAUSES = /the stock cannot be read.*caused by: TypeError: the password is hunter2/;
 
 async function start(cluster) {
@@ -15,7 +18,7 @@ async function start(cluster) {
 /** The steps of an operator, for the actors of one key. */
 async function operator(t, options) {
 	const [{ cluster }, key] = [t, unique()];
-	await t.runner(1, { actors: "trouble", token: "runner", ...options });
+	const runner = await t.runner(1, { actors: "trouble", token: "runner", ...options });
 	const [caller, secret] = [cluster.gateway.with({ token: "publishable" }), cluster.node(2).gateway.with({ token: "secret" })];
 	const clinch = (...args) => cluster.command(...args, "--token", "admin").catch(({ stdout, stderr }) => stdout + stderr);
 	const calls = (name) => secret.must("GET", secret.path(name, key, "inspector/calls"));
@@ -33,7 +36,7 @@ async function operator(t, options) {
 		return lines(name, kind)[0];
 	}
 	const failures = (name, kind) => metric("clinch_actor_failures_total", `type="${name}"`, `kind="${kind}"`);
-	return { cluster, key, caller, secret, clinch, calls, log, lines, logged, failures };
+	return { cluster, key, caller, secret, clinch, calls, log, lines, logged, failures, metric, runner };
 }
 
 const fails = (rivetkit) => async (t) => {
@@ -130,13 +133,47 @@ const scenarios = {
 	"a hung call of 3.0.0 shows what it waits for, and keeps its trace": hangs("3.0.0"),
 	"a hung call of 2.3.19 shows what it waits for, and keeps its trace": hangs("2.3.19"),
 
-	async "a program's own OpenTelemetry keeps its header, and without one the trace goes on"(t) {
+	async "a trace goes on through the spans of a program's own OpenTelemetry"(t) {
 		const { cluster, key, caller } = await operator(t, { variables: { OWN_TRACING: "1" } });
-		const traceparent = `00-${"ab".repeat(16)}-${"cd".repeat(8)}-01`;
-		const seen = async () => (await caller.must("POST", caller.path("front", key, "action/take"), { args: [] }, { traceparent })).output;
-		assert.equal(await seen(), traceparent, "the trace without an instrumented fetch");
-		cluster.tell(key, "is instrumented");
-		assert.match(await seen(), /^00-(?!abab)\w{32}-\w{16}-01$/, "the program's own trace");
+		const seen = async (...args) => (await caller.must("POST", caller.path("front", key, "action/take"), { args }, TRACE)).output;
+		for (const fetch of ["is bare", "is instrumented"]) {
+			cluster.tell(key, fetch);
+			assert.match(await seen(), /^00-(ab){16}-(?!cdcd)\w{16}-01$/, `the parent at the third hop, if fetch ${fetch}`);
+			assert.equal(await seen("state"), TRACE.tracestate, `the state at the third hop, if fetch ${fetch}`);
+		}
+	},
+
+	async "the state of a trace reaches other actors, and no header reaches another server"(t) {
+		const { key, caller } = await operator(t);
+		const call = async (name, action, ...args) => (await caller.must("POST", caller.path(name, key, `action/${action}`), { args }, TRACE)).output;
+		assert.equal(await call("front", "take", "state"), TRACE.tracestate, "the state at the third hop");
+		const server = createServer(({ headers }, response) => response.end(JSON.stringify(Object.keys(headers)))).listen(0, "127.0.0.1");
+		await once(server, "listening");
+		try {
+			const names = await call("store", "ask", `http://127.0.0.1:${server.address().port}/gateway/pay`);
+			assert.equal(names.filter((name) => /^host$|trace|rivet/.test(name)), ["host"], "the headers at another server");
+		} finally {
+			server.close();
+		}
+	},
+
+	async "a check names the TypeScript actors that it cannot read"(t) {
+		const { key, caller, clinch } = await operator(t);
+		await caller.call("store", key, "take");
+		const { ok, unchecked } = JSON.parse((await clinch("actors", "check", "--json")).split("\n")[0]);
+		assert.ok(!ok && /\bstore\b/.test(unchecked), unchecked);
+		assert.match(await clinch("actors", "check", "--rust-only"), /reads all of them/, "the check of Rust actors");
+	},
+
+	async "a pool is in the metrics while its work has no runner"(t) {
+		const { key, caller, metric, runner } = await operator(t);
+		const missing = () => metric("clinch_runner_missing", 'type="store"', 'actor_namespace="default"');
+		await caller.call("store", key, "tick");
+		await until("no wait with a runner", async () => (await missing()) === 0);
+		await runner.process.end("SIGKILL");
+		await until("the waiting schedule in the metric", async () => (await missing()) > 0);
+		await t.runner(1, { actors: "trouble", token: "runner" });
+		await until("the end of the wait", async () => (await missing()) === 0);
 	},
 
 	async "a plain runner's exceptions are counted, and its blocked actor can be inspected"(t) {
