@@ -1,4 +1,4 @@
-# Three nodes on one machine. See docs/guide/containers.md.
+# Three nodes and two runners on one machine. See docs/guide/containers.md.
 name: clinch
 
 x-node: &node
@@ -19,6 +19,20 @@ x-node: &node
   stop_grace_period: 120s
   ulimits:
     nofile: 65536
+
+x-runner: &runner
+  image: clinch-runner
+  pull_policy: never
+  profiles: [runners]
+  restart: unless-stopped
+  stop_grace_period: 120s
+  ulimits:
+    nofile: 65536
+
+x-runner-environment: &runner-environment
+  CLINCH_TOKEN: ${RUNNER_TOKEN:-}
+  # Raise it with each new image.
+  RIVET_ENVOY_VERSION: ${RUNNER_VERSION:-1}
 
 services:
   node1:
@@ -59,6 +73,19 @@ services:
       - ./config:/etc/clinch/config:ro
       - ./clinch.toml:/etc/clinch/clinch.toml:ro
       - ./certs/3:/etc/clinch/certs:ro
+  runner1:
+    <<: *runner
+    environment:
+      <<: *runner-environment
+      CLINCH_ENDPOINT: http://node1:6420
+    # So it stops before its node, and its actors can save.
+    depends_on: [node1]
+  runner2:
+    <<: *runner
+    environment:
+      <<: *runner-environment
+      CLINCH_ENDPOINT: http://node2:6420
+    depends_on: [node2]
 
 volumes:
   data1:

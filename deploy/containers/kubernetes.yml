@@ -1,4 +1,4 @@
-# Three nodes, for Kubernetes 1.31 or later. See docs/guide/containers.md.
+# Three nodes and two runners, for Kubernetes 1.31 or later. See docs/guide/containers.md.
 
 # The names of the nodes. No node is ready before they have found each other.
 apiVersion: v1
@@ -120,3 +120,63 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 20Gi}
+---
+# The rest is for TypeScript actors. Delete it if you have none.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: clinch-runner
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: clinch-runner}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: clinch-runner
+spec:
+  replicas: 2
+  # A runner has no port to probe. One that ends at its start replaces no old one.
+  minReadySeconds: 20
+  strategy:
+    rollingUpdate: {maxUnavailable: 0, maxSurge: 100%}
+  selector:
+    matchLabels: {app: clinch-runner}
+  template:
+    metadata:
+      labels: {app: clinch-runner}
+    spec:
+      terminationGracePeriodSeconds: 120
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: clinch-runner}
+      containers:
+        - name: runner
+          image: clinch-runner
+          env:
+            - {name: CLINCH_ENDPOINT, value: "http://clinch:6420"}
+            # Raise it with each new image.
+            - {name: RIVET_ENVOY_VERSION, value: "1"}
+            - name: CLINCH_TOKEN
+              valueFrom:
+                secretKeyRef: {name: clinch-runner, key: token}
+          resources:
+            requests: {cpu: "1", memory: 1Gi}
+            limits: {memory: 1Gi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - {name: tmp, emptyDir: {}}
