@@ -17,6 +17,7 @@ import { faultActors } from "./test-fault-actors.mjs";
 import { perform } from "./test-programs.mjs";
 import { loadActors } from "./test-load-actors.mjs";
 import { ruleActors } from "./test-rule-actors.mjs";
+import { speedActors } from "./test-speed-actors.mjs";
 import { workActors } from "./test-work-actors.mjs";
 
 const at = (c, place) => console.log(`at ${place} ${c.key[0]}`);
@@ -621,6 +622,7 @@ setup({
   use: {
     ...faultActors,
     ...loadActors,
+    ...speedActors,
     ...ruleActors,
     keeping,
     keepingSteps,

@@ -106,7 +106,7 @@ async function setUp() {
   fs.symlinkSync(path.resolve(RIVETKIT, `node_modules/rivetkit-${VERSION}`), path.join(folder, "node_modules/rivetkit"));
   for (const name of ["undici", "@opentelemetry", "@sentry"]) fs.symlinkSync(path.resolve(RIVETKIT, "node_modules", name), path.join(folder, "node_modules", name));
   fs.writeFileSync(path.join(folder, "package.json"), "{}");
-  for (const file of [actorsFile, "test-fault-actors.mjs", "test-load-actors.mjs", "test-work-actors.mjs", "test-programs.mjs", "test-rule-actors.mjs"]) {
+  for (const file of [actorsFile, "test-fault-actors.mjs", "test-load-actors.mjs", "test-speed-actors.mjs", "test-work-actors.mjs", "test-programs.mjs", "test-rule-actors.mjs"]) {
     fs.copyFileSync(new URL(file, import.meta.url), path.join(folder, file));
   }
   const page = fs.readFileSync(path.join(REPOSITORY, "docs/reference/preload.md"), "utf8");

@@ -16,12 +16,14 @@ const unlessHopeless = (gate, save) => Promise.race([save, gate.execute("SELECT 
 
 /** @param {Native} native */
 export function wrapChanges({ ActorContext, ConnHandle, Kv, Queue, Schedule }) {
-  wrap(ActorContext, "requestSave", (ctx, call) => {
+  wrap(ActorContext, "requestSave", (ctx, call, [options]) => {
     const gate = gateOf(ctx);
     gate.changes++;
     features.flagSeen ||= gate.memory.persistState?.saveScheduled === false;
-    call();
+    if (options?.immediate || options?.maxWaitMs !== undefined) call();
+    else gate.quickSaves.requestLater(call);
   });
+  wrap(ActorContext, "state", (ctx, call) => gateOf(ctx).quickSaves.ahead ?? call());
   /** The contexts whose next save is RivetKit's last. After an error of that, it would not clean up. */
   const stopping = new WeakSet();
   wrap(ActorContext, "waitForTrackedShutdownWork", (ctx, call) => call().finally(() => stopping.add(ctx)));

@@ -80,7 +80,8 @@ async function settle(gate, receipts) {
   // An actor may stop before that is done, which is no error.
   /** @param {unknown} error */
   const report = (error) => gate.ctx && gate.report(error);
-  const settled = gate.hold(() => forget(gate, receipts)).catch(report);
+  const finished = receipts.every((receipt) => receipt.startsWith(MESSAGE)) ? { receipts } : undefined;
+  const settled = gate.hold(() => forget(gate, receipts), 0, "own", finished).catch(report);
   try {
     gate.ctx.waitUntil(settled.then(() => null));
   } catch {
@@ -299,15 +300,18 @@ function takeMessageReceipts({ messages }, isFinished = () => true) {
 function completeMessage(gate, id, complete) {
   for (const handler of gate.handlers) handler.uncompleted?.delete(MESSAGE + id);
   const isUndone = gate.database.watchUndo();
+  /** @type {Promise<unknown> | undefined} */
+  let completed;
+  const message = { id, complete: () => (completed ??= complete()) };
   const remove = async () => {
     if (isUndone()) gate.fail("it has completed a queue message inside an SQL transaction that was rolled back. Use c.db.transaction()");
     if (gate.failure) throw gate.failure;
     gate.openWork.delete(MESSAGE + id);
-    const result = await gate.database.runOwn(complete);
+    const result = await gate.database.runOwn(message.complete);
     if (gate.mayKeepMessages || gate.tries.has(MESSAGE + id)) await forget(gate, [MESSAGE + id]);
     return result;
   };
-  return gate.hold(() => gate.track(remove()));
+  return gate.hold(() => gate.track(remove()), 0, "own", gate.transactions.isWanted || gate.isWorkflow ? undefined : { message });
 }
 
 /** @param {Native} native */

@@ -13,6 +13,7 @@ import { reportFailure } from "./reports.mjs";
 import { delayAfter, keepRefusedWork } from "./retries.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
+/** @import { Handler } from "./handler.mjs" */
 /** @import { Callback, Native } from "./wrap.mjs" */
 
 const STATE_MAX = 16 * 1024 * 1024;
@@ -60,8 +61,8 @@ async function keepStepError(gate, cause) {
   await reschedule(gate, [[SQL.put, OVERFILLED, `The step was undone, because ${cause}`], [SQL.wakeAt, Date.now() + delayAfter(1)]]);
 }
 
-function throwStepError() {
-  const handler = handlers.getStore();
+/** @param {Handler | undefined} handler */
+function throwStepError(handler) {
   const message = handler?.what === "run" && stepErrors.get(handler.gate);
   if (!message) return;
   const { gate } = handler;
@@ -76,11 +77,13 @@ export function wrapState({ prototype }) {
   if (!get || !set) return;
   Object.defineProperty(prototype, "state", {
     get() {
-      throwStepError();
+      const handler = handlers.getStore();
+      throwStepError(handler);
+      if (handler) handler.lastUse = handler.gate.snapshot.searches;
       return get.call(this);
     },
     set(value) {
-      throwStepError();
+      throwStepError(handlers.getStore());
       set.call(this, value);
     },
   });

@@ -16,7 +16,7 @@ export const SCHEDULE_WRITES = "after at cancel cronDelete cronEvery cronSet";
 
 /** The classes and methods of the native module that the preload calls or wraps. */
 const NEEDS = {
-  ActorContext: `actorId beginStateTransaction broadcast clearRuntimeState conns destroy
+  ActorContext: `actorId beginStateTransaction broadcast clearRuntimeState conns destroy inspectorSnapshot
     requestSave requestSaveAndWait restartRunHandler runtimeState saveState saveStateAndWorkflowBatch schedule sleep
     sql state waitUntil`,
   ConnHandle: "disconnect isHibernatable send setState",
@@ -27,7 +27,7 @@ const NEEDS = {
   JsSqliteTransaction: "commit exec execute rollback",
   Kv: `${KV_READS} ${KV_WRITES}`,
   NapiActorFactory: "",
-  Queue: "completePersisted enqueueAndWait nextBatch reset send waitForNames",
+  Queue: "completePersisted enqueueAndWait maxSize nextBatch reset send waitForNames",
   QueueMessage: "complete id name",
   Schedule: `${SCHEDULE_READS} ${SCHEDULE_WRITES}`,
   WebSocket: "close send setEventCallback",

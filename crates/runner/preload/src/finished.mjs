@@ -1,0 +1,48 @@
+// Deletes a finished message, or its receipt, in the commit of the state that its work has changed.
+//
+// Invariant: triggers get their orders only when each save that can still commit has those changes, and the next save ends them.
+// The usual save and deletion happen all the same. They keep RivetKit's memory right, and the second has nothing left to commit.
+
+/** @import { Buffer } from "node:buffer" */
+/** @import { Gate } from "./gate.mjs" */
+
+/** A table with row ids would change the program's `last_insert_rowid()`. */
+const SET_UP = `
+  CREATE TEMP TABLE IF NOT EXISTS clinch_finished (receipts TEXT PRIMARY KEY, message INTEGER, state BLOB) WITHOUT ROWID;
+  CREATE TEMP TRIGGER IF NOT EXISTS clinch_completed AFTER DELETE ON main._rivet_queue WHEN old.id IN (SELECT message FROM clinch_finished) BEGIN
+    UPDATE _rivet_actor_state SET state = (SELECT state FROM clinch_finished WHERE message = old.id);
+  END;
+  CREATE TEMP TRIGGER IF NOT EXISTS clinch_saved AFTER UPDATE ON main._rivet_actor_state BEGIN
+    DELETE FROM _rivet_meta WHERE key IN (SELECT value FROM clinch_finished, json_each(receipts));
+    DELETE FROM clinch_finished;
+  END`;
+const ORDER = "INSERT OR REPLACE INTO temp.clinch_finished VALUES (?, ?, ?)";
+
+/**
+ * @typedef {object} Finished
+ * @property {string[]} [receipts]
+ * @property {{ id: bigint, complete: () => Promise<unknown> }} [message] A completable one. A second `complete` returns the result of the first.
+ */
+
+/** @type {WeakSet<Gate>} */
+const withTriggers = new WeakSet();
+
+/**
+ * Runs just before a save, outside of transactions.
+ * @param {Gate} gate
+ * @param {Finished[]} finished
+ * @param {Buffer} state
+ */
+export async function shareCommit(gate, finished, state) {
+  const sql = gate.database.native();
+  // A node that runs the SQL itself has no metrics, and each statement would be a request to it.
+  if (!withTriggers.has(gate) && !sql.metrics()) return;
+  if (!withTriggers.has(gate)) await sql.exec(SET_UP);
+  withTriggers.add(gate);
+  const message = finished.find((one) => one.message)?.message;
+  const receipts = { kind: "text", textValue: JSON.stringify(finished.flatMap((one) => one.receipts ?? [])) };
+  const [id, blob] = message ? [{ kind: "text", textValue: `${message.id}` }, { kind: "blob", blobValue: state }] : [{ kind: "null" }, { kind: "null" }];
+  await sql.execute(ORDER, [receipts, id, blob]);
+  // Its error goes to the program, and the save tells whether the database is lost.
+  await message?.complete().catch(() => {});
+}

@@ -1,0 +1,99 @@
+// The actors of test-speed.mjs.
+
+import { existsSync } from "node:fs";
+import { setTimeout as delay } from "node:timers/promises";
+import { types } from "node:util";
+import { actor, queue } from "rivetkit";
+import { db } from "rivetkit/db";
+
+/** Each reassigns a part of the state from what `c.state` gives. */
+const REASSIGN = {
+  list: (state) => (state.list = [...state.list]),
+  object: (state) => (state.object = { ...state.object }),
+  nested: (state) => (state.nested = { inner: { ...state.nested.inner, list: state.nested.inner.list.filter(Boolean) } }),
+  map: (state) => (state.map = new Map(state.map)),
+  set: (state) => (state.set = new Set(state.set)),
+};
+
+/** It does not read through a proxy. */
+function proxiesIn(value) {
+  if (types.isProxy(value)) return 1;
+  if (typeof value !== "object" || value === null) return 0;
+  return (value instanceof Map || value instanceof Set ? [...value] : Object.values(value)).reduce((sum, part) => sum + proxiesIn(part), 0);
+}
+
+const reassigning = actor({
+  createState: () => ({ list: [{ n: 1 }], object: { a: { n: 2 } }, nested: { inner: { a: {}, list: [{}] } }, map: new Map([[{ n: 3 }, { n: 4 }]]), set: new Set([{ n: 5 }]) }),
+  createVars: () => ({}),
+  onStateChange: (c, state) => (c.vars.plain = state),
+  actions: {
+    read: (c) => JSON.stringify([c.state.list, c.state.object, c.state.nested, [...c.state.map], [...c.state.set]]),
+    reassign: (c, kind) => void REASSIGN[kind](c.state),
+    proxies: (c) => proxiesIn(c.vars.plain),
+    async findAfterSave(c) {
+      const [[item], list] = [c.state.list, REASSIGN.list(c.state)];
+      await c.saveState({ immediate: true });
+      return list.indexOf(item);
+    },
+  },
+});
+
+const busy = actor({
+  state: { count: 0 },
+  db: db(),
+  actions: {
+    read: (c) => c.state.count,
+    add: (c, step) => (c.state.count += step),
+    async addAndSave(c, steps) {
+      for (const step of steps) {
+        c.state.count += step;
+        await c.saveState({ immediate: true });
+      }
+    },
+    async addAfterTransaction(c, step) {
+      await c.db.transaction(() => c.state.count++, { experimental: { includeState: true } });
+      c.state.count += step - 1;
+    },
+    sleep: (c) => c.sleep(),
+  },
+});
+
+const sendAll = (c, bodies) => Promise.allSettled(bodies.map((body) => c.queue.send("jobs", body)));
+
+const bulkSending = actor({
+  queues: { jobs: queue() },
+  options: { maxQueueSize: 40, maxQueueMessageSize: 1000 },
+  actions: {
+    read: () => 0,
+    sendAll: async (c, bodies) => (await sendAll(c, bodies)).map(({ reason }) => reason?.code ?? "sent"),
+    takeAll: async (c) => (await c.queue.nextBatch({ count: 100, timeout: 0 })).map(({ body }) => body),
+  },
+});
+
+/** It begins when it is allowed to. */
+const counting = (completable) => actor({
+  state: { count: 0 },
+  queues: { jobs: queue() },
+  options: { maxQueueSize: 40 },
+  async run(c) {
+    while (!existsSync(c.key[0])) await delay(10);
+    for await (const message of c.queue.iter({ completable })) {
+      c.state.count++;
+      if (completable) await message.complete(message.body);
+    }
+  },
+  actions: { read: (c) => c.state.count, sendAll: async (c, bodies) => void (await sendAll(c, bodies)) },
+});
+
+const large = actor({
+  db: db({ onMigrate: async (sql) => void (await sql.execute("CREATE TABLE IF NOT EXISTS notes (body)")) }),
+  actions: {
+    read: async (c) => (await c.db.execute("PRAGMA cache_size"))[0].cache_size,
+    async fill(c) {
+      for (let i = 0; i < 9; i++) await c.db.execute("INSERT INTO notes VALUES (zeroblob(1000000))");
+    },
+    resize: (c) => c.db.execute("PRAGMA cache_size = 100"),
+  },
+});
+
+export const speedActors = { reassigning, busy, bulkSending, large, countingCompleted: counting(true), countingTaken: counting(false) };

@@ -1,0 +1,127 @@
+// The cases of test.mjs in which the preload spares work: proxies, statements, commits and pages.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { setTimeout as delay } from "node:timers/promises";
+import { letProceed, open, staysAt } from "./test-clients.mjs";
+import { relay } from "./test-harness.mjs";
+
+const range = (length) => [...Array(length).keys()];
+/** In pages. */
+const FILLED = 9_000_000 / 4096;
+
+async function commitsOf(id, work) {
+  const before = relay.commits(id);
+  await work();
+  return relay.commits(id) - before;
+}
+
+/** More messages pass than the queue has places, so its count must be right. */
+const sharesCommit = (type, commitsOfOne) => async (key) => {
+  const { handle, id } = await open(type, key);
+  await handle.sendAll(range(30));
+  const commits = await commitsOf(id, () => (letProceed(key), staysAt(handle, 30)));
+  // A timed save of RivetKit may come first.
+  assert.ok(commits < 30 * (commitsOfOne + 0.5), `${commits} commits`);
+  await handle.sendAll(range(30));
+  await staysAt(handle, 60);
+};
+
+/** The first save goes through RivetKit, and the others are quick. */
+async function busyAt(key, count) {
+  const opened = await open("busy", key);
+  await opened.handle.addAndSave([1, 1, count - 2]);
+  return opened;
+}
+
+export const speed = {
+  async "a reassigned value keeps no proxies"(key) {
+    const { handle } = await open("reassigning", key);
+    const before = await handle.read();
+    for (const kind of ["list", "object", "nested", "map", "set"]) {
+      await handle.reassign(kind);
+      assert.equal(await handle.proxies(), 0, kind);
+    }
+    assert.equal(await handle.read(), before);
+  },
+  async "a running call keeps its proxies"(key) {
+    assert.equal(await (await open("reassigning", key)).handle.findAfterSave(), 0);
+  },
+
+  async "a quick save is one commit, also when RivetKit's copy catches up"(key) {
+    const { handle, id } = await open("busy", key);
+    assert.equal(await commitsOf(id, () => handle.addAndSave([1, 1, -1, 1]).then(() => staysAt(handle, 2))), 4);
+  },
+  async "a refused quick save is not answered"(key) {
+    const { handle, id } = await busyAt(key, 5);
+    relay.refuseNext(id);
+    await assert.rejects(handle.add(1));
+    while ((await handle.read().catch(() => 6)) === 6) await delay(100);
+    assert.equal(await handle.read(), 5);
+  },
+  async "quick saves outlast a sleep"(key) {
+    const { handle } = await busyAt(key, 5);
+    await handle.sleep();
+    await staysAt(handle, 5);
+  },
+
+  async "sends share a commit, and keep their order"(key) {
+    const { handle, id } = await open("bulkSending", key);
+    assert.equal(await commitsOf(id, () => handle.sendAll(range(20))), 2);
+    assert.deepEqual(await handle.takeAll(), range(20));
+  },
+  async "a send that is refused spoils no other"(key) {
+    const { handle } = await open("bulkSending", key);
+    const results = await handle.sendAll([...range(5), "x".repeat(1000), ...range(45).slice(5)]);
+    assert.deepEqual(results, [...Array(5).fill("sent"), "message_too_large", ...Array(35).fill("sent"), ...Array(5).fill("full")]);
+    assert.deepEqual(await handle.takeAll(), range(40));
+  },
+  async "sends whose shared commit is refused are not answered"(key) {
+    const { handle, id } = await open("bulkSending", key);
+    void once(relay, `commit ${id}`).then(() => relay.refuseNext(id));
+    await assert.rejects(handle.sendAll(range(20)));
+    let left;
+    while (!(left = await handle.takeAll().catch(() => undefined))) await delay(100);
+    assert.deepEqual(left, [0]);
+  },
+  async "senders that wait get their own responses beside shared sends"(key) {
+    const { handle } = await open("countingCompleted", key);
+    letProceed(key);
+    const [answers] = await Promise.all([Promise.all(range(8).map((body) => handle.send("jobs", body, { wait: true }))), handle.sendAll(range(12))]);
+    assert.deepEqual(answers.map(({ response }) => response), range(8));
+    await staysAt(handle, 20);
+  },
+  "a completion shares the commit of the state": sharesCommit("countingCompleted", 1),
+  "the deletion of a receipt shares the commit of the state": sharesCommit("countingTaken", 2),
+
+  async "the cache holds a large database, unless the program has sized it"(key) {
+    const [{ handle }, { handle: sized }] = await Promise.all([open("large", key), open("large", `${key}-sized`)]);
+    assert.equal(await handle.read(), -8192);
+    await sized.resize();
+    await Promise.all([handle.fill(), sized.fill()]);
+    const pages = await handle.read();
+    assert.ok(pages > FILLED && pages < 1.5 * FILLED, `${pages}`);
+    assert.equal(await sized.read(), 100);
+  },
+};
+
+export const speedKills = {
+  async "quick save that returns to RivetKit's copy"(key) {
+    const { handle } = await open("busy", key);
+    await handle.addAndSave([1, 1, -1]);
+    return () => staysAt(handle, 1);
+  },
+  async "save after quick ones and a transaction with the state"(key) {
+    const { handle } = await busyAt(key, 5);
+    await handle.addAfterTransaction(-4);
+    return () => staysAt(handle, 1);
+  },
+  async "sends that have shared a commit"(key) {
+    const { handle } = await open("bulkSending", key);
+    await handle.sendAll(range(20));
+    return async () => {
+      await handle.sendAll([20]);
+      assert.deepEqual(await handle.takeAll(), range(21));
+    };
+  },
+};
