@@ -19,7 +19,7 @@ export const hasConnections = ({ connHibernation, connHibernationRemoved }) => c
 export class QuickSaves {
   /** @type {Buffer | undefined} The committed state, while RivetKit's copy is behind. */
   ahead;
-  /** Never with a `run`, which may be a workflow. RivetKit itself saves those. */
+  /** Never for a workflow, which RivetKit itself saves. */
   isAllowed = false;
   #isInPeriod = false;
   /** @type {NodeJS.Timeout | undefined} */
