@@ -54,7 +54,7 @@ pub mod internal {
         pub use clinch_shard::images::Reply;
 
         pub use crate::images::{
-            ACTORS_AT_ONCE, Owners, Request, export, file, import, malformed, namespace, past, replace,
+            ACTORS_AT_ONCE, Owners, Request, database, edit, export, file, import, malformed, namespace, past, replace,
             scratch, session,
         };
     }

@@ -296,7 +296,15 @@ impl<A: Actor> ActorType for TypeOf<A> {
             let message = format!("actors of type {} keep no state", A::NAME);
             return Err(Error::new(group::ACTOR, "state_not_enabled", message));
         }
-        Ok(Arc::new(cbor::decode::<A>("the state", bytes)?))
+        let (state, mut kept) = (cbor::decode::<A>("the state", bytes)?, Vec::new());
+        cbor::write_kept(&state, &mut kept)?;
+        match cbor::skipped::deleted_by(bytes, &kept, cbor::fits::<A>) {
+            None => Ok(Arc::new(state)),
+            Some(field) => Err(Error::invalid_request(format!(
+                "the state has the field `{field}`, which the code of {} does not know: correct its name, or leave it out",
+                A::NAME
+            ))),
+        }
     }
 
     fn has_state(&self) -> bool {

@@ -1,10 +1,11 @@
 //! The failures of user code and the stuck turns of one node, for Rust and TypeScript actors: counted, logged, and kept for `clinch status`.
 //!
 //! Invariant: memory, label values and log lines are limited, however many actors fail. A turn that ends well never comes here. The cause
-//! of an internal error goes only to the log.
+//! of an internal error goes only to the log, and to operators who ask for it.
 //! Not here: noticing failures (the shard, the runners), the text of metrics and notes (the node).
 
 mod awaited;
+mod causes;
 mod lines;
 mod missing_code;
 mod of_turn;
@@ -23,6 +24,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 pub(crate) use self::awaited::Awaited;
+use self::causes::Causes;
+pub use self::causes::Explained;
 use self::lines::{Lines, Room};
 pub use self::missing_code::{MissingCode, Needs};
 pub use self::of_turn::{causes_of, is_failure};
@@ -129,7 +132,7 @@ pub struct Failure<'a> {
     pub action: &'a str,
     /// The error, as `group.code`.
     pub error: &'a str,
-    /// The whole chain of causes. Only the log gets it.
+    /// The whole chain of causes. No report has it.
     pub cause: &'a str,
     /// The message that callers may see.
     pub message: &'a str,
@@ -184,6 +187,7 @@ struct OfType {
     failures: [u64; Kind::ALL.len()],
     /// The latest is last.
     recent: Vec<(Instant, Failing)>,
+    causes: Causes,
 }
 
 impl State {
@@ -206,10 +210,7 @@ impl Troubles {
         let mut state = self.0.lock();
         let recent = &mut state.of_type(&who.name).recent;
         recent.retain(|(last, _)| now - *last < KEPT);
-        let is_same = |(_, known): &(Instant, Failing)| {
-            known.actor.is(who) && known.action == new.action && known.kind == new.kind
-        };
-        match recent.iter().position(is_same) {
+        match recent.iter().position(|(_, known)| known.is_like(&new)) {
             Some(at) => new.count += recent.remove(at).1.count,
             None if recent.len() == KEPT_OF_TYPE => drop(recent.remove(0)),
             None => {}
@@ -217,10 +218,12 @@ impl Troubles {
         recent.push((now, new));
     }
 
-    /// Only counts and logs a failure. For an actor that the status of the cluster names in another way.
+    /// As [`Troubles::failed`], for an actor that the status of the cluster names in another way.
     pub fn count(&self, who: &Who, failure: Failure<'_>) {
         let mut state = self.0.lock();
-        state.of_type(&who.name).failures[failure.kind as usize] += 1;
+        let of_type = state.of_type(&who.name);
+        of_type.failures[failure.kind as usize] += 1;
+        of_type.causes.add(who, &failure);
         let room = match failure.is_known_only_from_the_log() {
             true => Room::Free,
             false => state.lines.take((&who.name, failure.action, failure.error)),
@@ -279,6 +282,13 @@ impl Troubles {
         let of_type = state.types.get(name).or_else(|| state.types.get(""));
         let recent = of_type.into_iter().flat_map(OfType::recent);
         recent.filter(|failing| failing.actor.id == id).collect()
+    }
+
+    /// The recent failures of the actor with this id, with their causes. `node` is this node.
+    pub fn causes(&self, id: ActorId, node: NodeId) -> Vec<Explained> {
+        let state = self.0.lock();
+        let types = state.types.values();
+        types.flat_map(|of_type| of_type.causes.of(id, node)).collect()
     }
 
     /// The failing actors and the stuck turns. `node` is this node.
@@ -401,6 +411,27 @@ mod tests {
             .values()
             .map(|numbers| numbers.failures[Kind::Schedule as usize]);
         assert_eq!((types.len(), counts.sum::<u64>()), (TYPES_MAX + 1, 2001));
+    }
+
+    #[test]
+    fn troubles_keep_the_last_cause_of_few_failures() {
+        let troubles = Troubles::default();
+        let causes = || troubles.causes(ActorId::default(), NodeId(1));
+        for cause in ["first", "second"] {
+            troubles.count(
+                &who("meter", 1),
+                Failure::new(Kind::Start, "on_wake", "a.b", cause),
+            );
+        }
+        let found = causes();
+        assert_eq!(
+            (found.len(), found[0].failing.count, &*found[0].cause),
+            (1, 2, "second")
+        );
+        for number in 0..1000 {
+            troubles.failed(&who("meter", number), Failure::new(Kind::Call, "read", "a.b", ""));
+        }
+        assert_eq!(causes().len(), 24);
     }
 
     #[test]

@@ -108,6 +108,11 @@ impl Failing {
         }
     }
 
+    /// Whether both are about the same work of the same actor.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        self.actor.is(&other.actor) && self.action == other.action && self.kind == other.kind
+    }
+
     /// What has happened, as a sentence without the actor.
     pub fn text(&self) -> String {
         let Self { action, error, .. } = self;

@@ -1,6 +1,7 @@
-//! Lists and changes what RivetKit has stored, in a file with the database of an actor. Only commands use this.
+//! Lists and changes what RivetKit has stored, in a file with the database of an actor.
 //!
-//! Not here: getting the file from an image or from a stopped actor, and putting it back (`clinch-cli`).
+//! Invariant: nodes use only the methods for the workflow, whose statements have a node's limits. The others are for commands.
+//! Not here: getting the file from an image or from a stopped actor, and putting it back (`clinch-server`).
 
 use std::path::Path;
 
@@ -19,6 +20,15 @@ use crate::sql;
 const STATUS: [u8; 4] = [0x15, 3, 0x15, 1];
 const ERROR: [u8; 4] = [0x15, 3, 0x15, 3];
 
+const PUT: &str = "INSERT OR REPLACE INTO _rivet_wf_kv (key, value) VALUES (?, ?)";
+const DELETE: &str = "DELETE FROM _rivet_wf_kv WHERE key = ?";
+
+/// The statement that gives the workflow this status.
+fn set_status(status: &[u8]) -> (&'static str, Vec<Value>) {
+    let key = [&workflow::PREFIX[..], &STATUS].concat();
+    (PUT, vec![key.into(), status.into()])
+}
+
 /// See the module. All methods fail if SQLite does, or is missing.
 pub struct DatabaseFile<'a>(pub &'a Path);
 
@@ -27,19 +37,10 @@ impl DatabaseFile<'_> {
         sql::rows_in_file(self.0, sql, Vec::new())
     }
 
-    fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        sql::rows_in_file(
-            self.0,
-            "INSERT OR REPLACE INTO _rivet_wf_kv (key, value) VALUES (?, ?)",
-            vec![key.into(), value.into()],
-        )
-        .map(drop)
-    }
-
     /// The status of the workflow, if there is one.
     pub fn workflow_status(&self) -> Result<Option<String>, Error> {
         let mut history = History::default();
-        self.rows(workflow::QUERY)?
+        sql::read_guarded(self.0, workflow::QUERY)?
             .into_iter()
             .for_each(|row| history.add_row(row));
         Ok(history.run().map(|run| run.summary().status))
@@ -92,19 +93,21 @@ impl DatabaseFile<'_> {
     pub fn cancel_workflow(&self) -> Result<bool, Error> {
         let is_unfinished = self.unfinished()?.is_some();
         if is_unfinished {
-            self.put(&[&workflow::PREFIX[..], &STATUS].concat(), b"cancelled")?;
+            sql::write_guarded(self.0, vec![set_status(b"cancelled")])?;
         }
         Ok(is_unfinished)
     }
 
     /// What [`DatabaseFile::retry_workflow`] would do. `None` unless the workflow has failed or was cancelled.
     pub fn retry_plan(&self) -> Result<Option<RetryPlan>, Error> {
-        let records = Vec::from_iter(self.rows(workflow::QUERY)?.into_iter().filter_map(|row| {
-            match <[Value; 2]>::try_from(row) {
-                Ok([Value::Bytes(key), Value::Bytes(value)]) => Some((key, value)),
-                _ => None,
-            }
-        }));
+        let rows = sql::read_guarded(self.0, workflow::QUERY)?;
+        let records = Vec::from_iter(
+            rows.into_iter()
+                .filter_map(|row| match <[Value; 2]>::try_from(row) {
+                    Ok([Value::Bytes(key), Value::Bytes(value)]) => Some((key, value)),
+                    _ => None,
+                }),
+        );
         retry::plan(&records).map_err(unknown_format)
     }
 
@@ -120,16 +123,11 @@ impl DatabaseFile<'_> {
                 format!("the run cannot continue: {why}"),
             ));
         }
-        for (key, value) in &plan.writes {
-            self.put(key, value)?;
-        }
-        self.put(&[&workflow::PREFIX[..], &STATUS].concat(), b"sleeping")?;
+        let writes = plan.writes.into_iter();
+        let mut statements = Vec::from_iter(writes.map(|(key, value)| (PUT, vec![key.into(), value.into()])));
         let error = [&workflow::PREFIX[..], &ERROR].concat();
-        sql::rows_in_file(
-            self.0,
-            "DELETE FROM _rivet_wf_kv WHERE key = ?",
-            vec![error.into()],
-        )?;
+        statements.extend([set_status(b"sleeping"), (DELETE, vec![error.into()])]);
+        sql::write_guarded(self.0, statements)?;
         Ok(true)
     }
 

@@ -55,6 +55,14 @@ pub(crate) fn answer_in_file(_: &Path, _: &SqlStatement) -> Result<Vec<u8>, Erro
     Err(Error::new("sql", "unavailable", MISSING))
 }
 
+pub(crate) fn read_guarded(_: &Path, _: &str) -> Result<Vec<Vec<Value>>, Error> {
+    Err(Error::new("sql", "unavailable", MISSING))
+}
+
+pub(crate) fn write_guarded(_: &Path, _: Vec<(&str, Vec<Value>)>) -> Result<(), Error> {
+    Err(Error::new("sql", "unavailable", MISSING))
+}
+
 pub(crate) fn rows_in_file(_: &Path, _: &str, _: Vec<Value>) -> Result<Vec<Vec<Value>>, Error> {
     Err(Error::new("sql", "unavailable", MISSING))
 }

@@ -22,12 +22,12 @@ use serde_json::{Value, json};
 
 use crate::address::InNamespace;
 use crate::exit::{Failure, Outcome};
-use crate::images::database::erase_deleted;
 use crate::images::edit::{copy_database, edit_hosted, rewrite_database};
 use crate::images::undo::UndoTo;
 use crate::remote::Common;
 use crate::terminal::table;
 use crate::typed::Ask as _;
+use clinch_server::internal::images::database::erase_deleted;
 use clinch_server::internal::model::SqlRows;
 
 /// Pages that one step of an export asks for.
@@ -44,8 +44,7 @@ const BEGINNINGS_MAX: u32 = 10;
                         clinch actors sql tenant acme --write \"DELETE FROM invoices WHERE city = ?\" --args '[\"Oslo\"]'\n  \
                         clinch actors sql tenant acme --export acme.db\n  \
                         clinch actors sql tenant acme --import dump.sql\n\n\
-                        Several statements are one transaction. The rows of the last one are printed. With --write, a TypeScript actor \
-                        takes only one."
+                        Several statements are one transaction. The rows of the last one are printed."
 )]
 pub(crate) struct Args {
     /// The actor's type or id, or NAMESPACE/TYPE/KEY
@@ -145,7 +144,7 @@ async fn statement(args: &Args, actor: &Name, sql: &str) -> Outcome {
             &edit_hosted(&args.common.remote, actor, move |file| file.execute(body.clone())).await?,
         );
     }
-    // The runner of a TypeScript actor hides the message of SQLite. A query finds a wrong name or syntax, too.
+    // A runner without the preload hides the message of SQLite. A query finds a wrong name or syntax, too.
     if let Err(hidden) = &mut answer
         && args.write
         && hidden.is("core", code::INTERNAL_ERROR)
@@ -156,7 +155,8 @@ async fn statement(args: &Args, actor: &Name, sql: &str) -> Outcome {
         {
             Err(found) if found.is("sql", "failed") => *hidden = found,
             _ => {
-                hidden.message += ". A TypeScript actor takes one statement at a time, and the log of its runner has the cause"
+                hidden.message +=
+                    ". A runner without the preload takes one statement at a time, and its log has the cause"
             }
         }
     }

@@ -3,7 +3,6 @@
 //! Not here: reading and sending the records (`clinch_server::internal::images`).
 
 mod bundles;
-pub(crate) mod database;
 pub(crate) mod edit;
 pub(crate) mod export;
 pub(crate) mod import;

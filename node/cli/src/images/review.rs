@@ -13,11 +13,11 @@ use clinch_shard::images::{ActorCopy, Code, Fill, Name, Reply, Summary};
 use clinch_types::text::visible;
 use tempfile::SpooledTempFile;
 
-use super::database::Database;
 use super::edit::explained;
 use super::{Gateway, Listed, failure};
 use crate::exit::{Failure, Outcome};
 use crate::terminal::say;
+use clinch_server::internal::images::database::Database;
 use clinch_server::internal::images::file::Copies;
 use clinch_server::internal::images::{Request, scratch};
 

@@ -14,14 +14,15 @@ use clinch_types::text::visible;
 use parking_lot::Mutex;
 use serde_json::json;
 
-use super::database::Database;
-use super::edit::{edit, stored_name};
+use super::edit::stored_name;
 use super::review::code_of;
 use super::undo::{self, UndoTo};
 use super::{Gateway, NewFile, failure, listed};
 use crate::exit::Outcome;
 use crate::remote::Common;
 use crate::terminal::{grouped, print, say, table};
+use clinch_server::internal::images::database::Database;
+use clinch_server::internal::images::edit::edit;
 
 /// A file whose tables go into an actor.
 struct Load {
@@ -60,7 +61,7 @@ pub(crate) async fn import(
         migrations,
         undo,
     }));
-    let merged = edit(&gateway, &name, move |actor| load.lock().merge(actor))
+    let merged = edit(&gateway, &name, usize::MAX, move |actor| load.lock().merge(actor))
         .await
         .map_err(refused)?;
     for warning in &merged.warnings {

@@ -19,12 +19,12 @@ use clinch_types::{Clock as _, WallMs};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
-use super::edit::blocking;
 use super::{Gateway, NewFile};
 use crate::exit::Outcome;
 use crate::remote::Remote;
 use crate::terminal::say;
 use clinch_server::SystemClock;
+use clinch_server::internal::images::edit::blocking;
 use clinch_server::internal::images::export::{self, Export, Wanted};
 use clinch_server::internal::images::file::Copies;
 use clinch_server::internal::images::import::{Image, Undo};

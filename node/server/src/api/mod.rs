@@ -93,6 +93,8 @@ pub(crate) struct NodeBackend {
     pub(crate) namespaces: Recent<ActorId, Arc<str>>,
     /// A permit for each request of a feed.
     pub(crate) feeds: tokio::sync::Semaphore,
+    /// Locked while this node has the copy of an actor whose run it changes.
+    pub(crate) editing: tokio::sync::Mutex<()>,
     pub(crate) rng: Arc<NodeRng>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: Metrics,

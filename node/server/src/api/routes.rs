@@ -66,6 +66,13 @@ pub(super) fn rows() -> Vec<Route> {
         Route::of_actor::<NodeBackend, _>("POST /actors/{actor_id}/pause", |node, _, actor| {
             Box::pin(images::pause(node, actor))
         }),
+        Route::of_actor::<NodeBackend, _>("POST /actors/{actor_id}/workflow", |node, request, actor| {
+            Box::pin(images::runs::command(node, request, actor))
+        }),
+        Route::reading_namespace::<NodeBackend, _>("GET /actors/{actor_id}/failures", |node, request| {
+            Box::pin(overview::failures(node, request))
+        })
+        .parameters(&["namespace"]),
         Route::of_actor::<NodeBackend, _>("POST /actors/{actor_id}/fork", |node, request, actor| {
             Box::pin(images::fork(node, request, actor))
         }),

@@ -175,7 +175,7 @@ pub async fn from_backup(
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{name} has at least {bytes} bytes, at most {bytes_max} are allowed here: `clinch actors fork` has no limit"
+    "{name} has at least {bytes} bytes, at most {bytes_max} are allowed here: `clinch actors fork` and `clinch workflows` have no limit"
 )]
 struct TooLarge {
     name: Name,

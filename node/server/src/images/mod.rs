@@ -4,6 +4,8 @@
 //! a simulation run the same code.
 //! Not here: the owner's side (`clinch-shard`), the blocks of the file (`clinch-backup`), the commands (`clinch-cli`).
 
+pub mod database;
+pub mod edit;
 mod erased;
 pub mod export;
 pub mod file;

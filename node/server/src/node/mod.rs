@@ -417,6 +417,7 @@ impl Node {
             certificate_ends: Mutex::default(),
             namespaces: Recent::new(NAMESPACES_MAX),
             feeds: tokio::sync::Semaphore::new(crate::api::follow::FEEDS_MAX),
+            editing: tokio::sync::Mutex::default(),
             rng,
             clock,
             metrics,

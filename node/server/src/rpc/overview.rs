@@ -8,7 +8,7 @@ use bincode::{Decode, Encode};
 use clinch_raft::respond;
 use clinch_shard::overview::{CallsReport, CannotWake, HotActor, ShardReport};
 use clinch_transport::{Inbound, PeerId, Refusal, RefusalCode};
-use clinch_types::{Incarnation, codec};
+use clinch_types::{ActorId, Incarnation, codec};
 use tokio::sync::oneshot;
 
 use super::Dispatcher;
@@ -33,6 +33,8 @@ pub(crate) enum OverviewRequest {
     Paused,
     /// → [`clinch_actor::trouble::Report`].
     Troubles,
+    /// → a list of [`clinch_actor::trouble::Explained`].
+    Causes(ActorId),
 }
 
 /// See the module.
@@ -119,6 +121,9 @@ impl Dispatcher {
                 .spawn_until_stop(async move { respond(inbound, &me.busiest().await) }),
             (Ok(OverviewRequest::Troubles), _) => {
                 respond(inbound, &self.calls.troubles.report(self.here().node))
+            }
+            (Ok(OverviewRequest::Causes(id)), _) => {
+                respond(inbound, &self.calls.troubles.causes(id, self.here().node))
             }
             (Ok(OverviewRequest::Usage), _) => respond(inbound, &self.usage()),
             (Err(error), _) => inbound.refuse(Refusal::new(RefusalCode::Invalid, error.to_string())),

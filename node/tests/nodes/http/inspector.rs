@@ -155,6 +155,10 @@ async fn a_state_written_by_hand_is_seen_by_the_next_action_and_outlives_the_nod
         .await;
     assert_eq!(error, "actor.invalid_request");
     assert!(message.contains("\"many\""), "{message}");
+    let mistyped = json!({"state": {"count": 1, "price": 1, "note": "", "nota": "lost"}});
+    let (error, message) = operator.refused("PATCH", "state", mistyped).await;
+    assert_eq!(error, "actor.invalid_request");
+    assert!(message.contains("`nota`"), "{message}");
     let (error, message) = operator
         .refused(
             "PATCH",

@@ -72,6 +72,18 @@ async fn troubles_of_an_actor_show_on_every_node() {
             overview.contains("actor default/meter/seven: `read` has failed")
         })
         .await;
+        eventually(
+            "the overview links to the actor, whose cause is known",
+            || async {
+                let overview = get(&cluster, node, "/cluster/overview").await;
+                let overview: Value = serde_json::from_str(&overview).unwrap();
+                let mut problems = overview["problems"].as_array().unwrap().iter();
+                let is_linked = problems.any(|problem| problem["actors"][0]["id"] == id.to_string());
+                let failures = get(&cluster, node, &format!("/actors/{id}/failures")).await;
+                is_linked && failures.contains("a secret cause")
+            },
+        )
+        .await;
     }
 
     let error = meter.hang().timeout(Duration::from_secs(2)).await.unwrap_err();

@@ -4,6 +4,7 @@
 
 mod namespace;
 mod regions;
+pub(super) mod runs;
 
 use std::time::Duration;
 

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use clinch_actor::trouble::Explained;
 use clinch_client::Recent;
 use clinch_gateway::{Backend as _, HostedCall, RouteRequest};
 use clinch_raft::kinds;
@@ -21,7 +22,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use self::totals::Totals;
-use super::NodeBackend;
+use super::{NodeBackend, invalid};
 use crate::platform::usage::Usage;
 use crate::rpc::Dispatcher;
 use crate::rpc::overview::{NodeReport, OverviewRequest};
@@ -91,6 +92,21 @@ pub(super) async fn usage(
         .collect())
 }
 
+/// `GET /actors/{actor_id}/failures`: the latest is first. The actor need not exist, because its creation may be what has failed.
+pub(super) async fn failures(node: &NodeBackend, request: &RouteRequest) -> Result<Value, ActorError> {
+    let (namespace, text) = (request.namespace()?, request.placeholder(0, "path")?);
+    let id: ActorId = text
+        .parse()
+        .map_err(|_| invalid("the id of an actor has 32 hexadecimal digits".into()))?;
+    let local = || std::future::ready(node.overview.dispatcher.calls.troubles.causes(id, node.node));
+    let answers = node.ask_nodes(OverviewRequest::Causes(id), local).await;
+    let mut all: Vec<Explained> = answers.into_values().flatten().flatten().collect();
+    // An id does not tell its namespace, and the caller was checked for this one only.
+    all.retain(|found| found.failing.actor.namespace == namespace);
+    all.sort_by_key(|found| found.failing.age_ms);
+    Ok(json!({ "failures": all }))
+}
+
 impl NodeBackend {
     pub(super) async fn recent_overview(&self) -> Value {
         let asked = Instant::now();
@@ -113,7 +129,7 @@ impl NodeBackend {
         let totals = Totals::of(&reports).with_busiest(busiest.into_values().flatten().flatten());
         let keys = self.keys_of(totals.named_actors()).await;
         let runners = self.runners.list(None);
-        let problems = problems::all(&status.unwrap_or_default(), &reports, &totals, &runners);
+        let problems = problems::all(status.unwrap_or_default(), &reports, &totals, &runners);
         let runners = runners.iter().map(|runner| {
             json!({
                 "key": runner.key, "namespace": runner.namespace, "pool": runner.pool, "version": runner.version,

@@ -1,5 +1,6 @@
 //! The problems that the overview lists, each with its next step: those of `clinch status`, and those that only the reports show.
 
+use clinch_actor::trouble::Kind;
 use clinch_runner::RunnerInfo;
 use clinch_types::hosted;
 use serde_json::{Value, json};
@@ -11,21 +12,25 @@ use crate::api::status::notes::{self, Level, Note, counted};
 
 /// The most serious problem is first.
 pub(super) fn all(
-    cluster: &ClusterStatus,
+    mut cluster: ClusterStatus,
     reports: &Reports,
     totals: &Totals<'_>,
     runners: &[RunnerInfo],
 ) -> Value {
-    let mut all = notes::listed(cluster);
+    // A node remembers a run that has been retried since, and forgets one when it restarts. So the page reads them from the store.
+    let runs = [Kind::Workflow.name(), Kind::Parked.name()];
+    let failing = &mut cluster.troubles.failing;
+    failing.retain(|found| !runs.contains(&found.kind.as_str()));
+    let mut all = notes::listed(&cluster);
     if !all.iter().any(|note| note.level == Level::Critical) {
-        all.extend(ownerless(cluster));
-        all.extend(without_report(cluster, reports));
+        all.extend(ownerless(&cluster));
+        all.extend(without_report(&cluster, reports));
     }
     all.extend(of_runners(totals, runners));
     all.sort_by_key(|note| note.level);
     let shown = all
         .iter()
-        .map(|note| json!({ "level": note.level, "found": note.found, "next": note.advice }));
+        .map(|note| json!({ "level": note.level, "found": note.found, "next": note.advice, "actors": note.actors }));
     shown.collect()
 }
 

@@ -63,7 +63,12 @@ fn of_missing_code(found: &Failing) -> Option<Note> {
         ),
         _ => return None,
     };
-    Some(Note::new(visible(&text).into_owned(), advice))
+    let note = Note::new(visible(&text).into_owned(), advice);
+    // The target of such a send does not exist.
+    Some(match found.kind == Needs::Actor.name() {
+        true => note.about(actor.clone(), "", ""),
+        false => note,
+    })
 }
 
 fn of_stuck(turn: &StuckTurn) -> Note {
@@ -72,7 +77,7 @@ fn of_stuck(turn: &StuckTurn) -> Note {
         false => "follow that call with `clinch actors inspect`",
     };
     let found = format!("actor {} is stuck: {}", turn.actor, turn.text());
-    Note::new(visible(&found).into_owned(), advice)
+    Note::new(visible(&found).into_owned(), advice).about(turn.actor.clone(), "", "")
 }
 
 fn of_failing(failing: &Failing) -> Note {
@@ -85,5 +90,6 @@ fn of_failing(failing: &Failing) -> Note {
         _ => log,
     };
     let found = format!("actor {}: {}", failing.actor, failing.text());
-    Note::new(visible(&found).into_owned(), advice)
+    let note = Note::new(visible(&found).into_owned(), advice);
+    note.about(failing.actor.clone(), &failing.kind, &failing.action)
 }

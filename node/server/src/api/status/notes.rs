@@ -5,6 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use clinch_actor::trouble::{Kind, Who};
+use clinch_shard::overview::CannotWake;
 use clinch_types::text::visible;
 use clinch_types::{NodeId, ShardId};
 use serde_json::Value;
@@ -18,6 +20,8 @@ use crate::control::{REACH_ADVICE, majority_advice, nodes_that};
 
 /// Number of replicas from which a shard survives the loss of one.
 const REPLICAS_SAFE: usize = 3;
+/// Actors that a note about several names.
+const NAMED_MAX: usize = 3;
 
 /// How soon an operator must act on a note.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
@@ -35,6 +39,19 @@ pub struct Note {
     pub found: String,
     pub advice: String,
     pub(crate) level: Level,
+    /// Those that it names.
+    pub(crate) actors: Vec<Subject>,
+}
+
+/// An actor that a note names.
+#[derive(serde::Serialize)]
+pub(crate) struct Subject {
+    #[serde(flatten)]
+    actor: Who,
+    /// The kind of its failure. Empty if it has not failed.
+    kind: String,
+    /// What has failed. Empty if that is not known.
+    action: String,
 }
 
 impl Note {
@@ -44,7 +61,27 @@ impl Note {
             found,
             advice,
             level: Level::Warning,
+            actors: Vec::new(),
         }
+    }
+
+    /// Names an actor. `kind` and `action` are as in [`Subject`].
+    pub(super) fn about(mut self, actor: Who, kind: &str, action: &str) -> Self {
+        let (kind, action) = (kind.to_owned(), action.to_owned());
+        self.actors.push(Subject { actor, kind, action });
+        self
+    }
+
+    fn about_first(self, all: &CannotWake, kind: &str) -> Self {
+        all.actors.iter().take(NAMED_MAX).fold(self, |note, named| {
+            let actor = Who {
+                id: named.id,
+                namespace: named.namespace.clone(),
+                name: named.name.clone(),
+                key: named.key.clone(),
+            };
+            note.about(actor, kind, "")
+        })
     }
 
     pub(crate) fn notice(self) -> Self {
@@ -135,21 +172,24 @@ pub fn of_machines(cluster: &ClusterStatus) -> impl Iterator<Item = Note> {
 /// The note about paused actors. It names the first three.
 fn paused(cluster: &ClusterStatus) -> Option<Note> {
     let count = Some(cluster.paused.count).filter(|count| *count > 0)? as usize;
-    let mut named = Vec::from_iter(cluster.paused.actors.iter().take(3).map(|actor| {
+    let mut named = Vec::from_iter(cluster.paused.actors.iter().take(NAMED_MAX).map(|actor| {
         let [name, key, namespace] = [&actor.name, &actor.key, &actor.namespace].map(cell);
         format!("{name} {key} in namespace {namespace}, id {}", actor.id)
     }));
     named.extend((count > named.len()).then(|| format!("{} more", count - named.len())));
-    Some(Note::new(
-        format!("{} paused ({})", counted(count, "actor"), named.join("; ")),
-        "`clinch actors resume ID` or `clinch namespaces resume NAME` ends a pause",
-    ))
+    Some(
+        Note::new(
+            format!("{} paused ({})", counted(count, "actor"), named.join("; ")),
+            "`clinch actors resume ID` or `clinch namespaces resume NAME` ends a pause",
+        )
+        .about_first(&cluster.paused, ""),
+    )
 }
 
 /// The note about actors that cannot wake. It names the first three.
 pub fn cannot_wake(cluster: &ClusterStatus) -> Option<Note> {
     let count = Some(cluster.cannot_wake.count).filter(|count| *count > 0)? as usize;
-    let named = cluster.cannot_wake.actors.iter().take(3).map(|actor| {
+    let named = cluster.cannot_wake.actors.iter().take(NAMED_MAX).map(|actor| {
         let [name, key, namespace, error] =
             [&actor.name, &actor.key, &actor.namespace, &actor.error].map(cell);
         format!("{name} {key} in namespace {namespace} with {error}")
@@ -161,7 +201,7 @@ pub fn cannot_wake(cluster: &ClusterStatus) -> Option<Note> {
     Some(Note::new(
         format!("{} cannot wake ({})", counted(count, "actor"), named.join("; ")),
         "a call of the actor or the log shows the cause. `actors check` of your Rust program finds all whose data do not fit its code",
-    ))
+    ).about_first(&cluster.cannot_wake, Kind::Start.name()))
 }
 
 /// The notes about certificates that expire soon.

@@ -13,7 +13,7 @@ use clinch_storage::ScratchMap;
 use tempfile::NamedTempFile;
 
 /// See the module.
-pub(super) struct Database {
+pub struct Database {
     file: NamedTempFile,
     rows: DatabaseRows,
     /// The rows that are no part of it.
@@ -25,7 +25,7 @@ fn end_of(page: u32) -> u64 {
 }
 
 /// Overwrites the deleted rows in a file of SQLite with zeros.
-pub(crate) fn erase_deleted(file: &File) -> std::io::Result<()> {
+pub fn erase_deleted(file: &File) -> std::io::Result<()> {
     let (count, mut survey) = (file.metadata()?.len() / PAGE as u64, Survey::default());
     for number in (1..).take(count as usize) {
         let mut page = [0; PAGE];
@@ -45,7 +45,7 @@ pub(crate) fn erase_deleted(file: &File) -> std::io::Result<()> {
 }
 
 impl Database {
-    pub(super) fn of(actor: &ActorCopy) -> Result<Self> {
+    pub fn of(actor: &ActorCopy) -> Result<Self> {
         let mut rows = DatabaseRows::new(
             actor
                 .name
@@ -66,19 +66,19 @@ impl Database {
         Ok(Self { file, rows, others })
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         self.file.path()
     }
 
     /// Also removes the copies of deleted rows that SQLite keeps in tables of its own.
     #[cfg(feature = "sql")]
-    pub(super) fn erase_copies(&self) -> Result<()> {
+    pub fn erase_copies(&self) -> Result<()> {
         clinch_actor::database::files::erase_copies(self.path())?;
         Ok(erase_deleted(self.file.as_file())?)
     }
 
     /// Gives the actor the database as it is now.
-    pub(super) fn store(mut self, actor: &mut ActorCopy) -> Result<()> {
+    pub fn store(mut self, actor: &mut ActorCopy) -> Result<()> {
         let (file, mut page) = (self.file.as_file(), [0; PAGE]);
         let count = u32::try_from(file.metadata()?.len() / PAGE as u64)?;
         for number in 1..=count {

@@ -1,0 +1,81 @@
+//! `POST /actors/{actor_id}/workflow`: retries or cancels the run of a TypeScript actor, for the inspector.
+//!
+//! RivetKit has no route for that, so the actor is stopped and its records are changed, as by `clinch workflows`.
+//! Not here: the runs of Rust actors, which take commands in turns (`clinch-gateway`).
+
+use clinch_gateway::RouteRequest;
+use clinch_runner::DatabaseFile;
+use clinch_shard::images::{ActorCopy, Name};
+use clinch_types::{ActorError, ActorInfo};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::answerable;
+use crate::api::{NodeBackend, invalid};
+use crate::images::edit::{blocking, edit, in_database, read_database};
+
+/// The largest actor whose run the route changes. A copy of it is on the disk of this node meanwhile.
+const BYTES_MAX: usize = 256 << 20;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Asked {
+    command: Command,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Command {
+    Plan,
+    Retry,
+    Cancel,
+}
+
+pub(in crate::api) async fn command(
+    node: &NodeBackend,
+    request: &RouteRequest,
+    actor: ActorInfo,
+) -> Result<Value, ActorError> {
+    let Asked { command } = request.json()?;
+    let name = Name {
+        namespace: actor.namespace,
+        actor_type: actor.name,
+        key: actor.key,
+    };
+    if !name.is_hosted() {
+        return Err(invalid(format!(
+            "{name} is a Rust actor: use POST /gateway/{}/inspector/workflow/COMMAND",
+            actor.id
+        )));
+    }
+    request.audit(format!("command={command:?}").to_lowercase());
+    let _alone = node.editing.lock().await;
+    let answer = match command {
+        Command::Plan => Box::pin(plan(node, name)).await,
+        Command::Retry | Command::Cancel => Box::pin(change(node, &name, command)).await,
+    };
+    answer.map_err(answerable)
+}
+
+async fn plan(node: &NodeBackend, name: Name) -> anyhow::Result<Value> {
+    let database = read_database(node, name, BYTES_MAX).await?;
+    let plan = blocking(move || DatabaseFile(database.path()).retry_plan().map_err(refusal)).await?;
+    let plan = plan.map(|plan| json!({ "failed": plan.failed, "refusal": plan.refusal }));
+    Ok(json!({ "plan": plan }))
+}
+
+async fn change(node: &NodeBackend, name: &Name, command: Command) -> anyhow::Result<Value> {
+    let change = move |actor: &mut ActorCopy| {
+        in_database(actor, |file| match command == Command::Retry {
+            true => file.retry_workflow().map_err(refusal),
+            false => file.cancel_workflow().map_err(refusal),
+        })
+    };
+    let is_changed = edit(node, name, BYTES_MAX, change).await?;
+    Ok(json!({ "changed": is_changed }))
+}
+
+/// Keeps the code of the error.
+fn refusal(error: clinch_actor::Error) -> anyhow::Error {
+    error.to_actor_error().into()
+}
