@@ -108,6 +108,11 @@ function hiddenCauseOf(error) {
   return causes.trim().replace(/\n\s*(\d+: )?/g, ": ").replace(/^0: /, "");
 }
 
+/** @param {any} thrown By the native module itself. Its message has the fields. */
+export function causeOfNative(thrown) {
+  return thrown?.message?.startsWith(ERROR_PREFIX) ? hiddenCauseOf(JSON.parse(thrown.message.slice(ERROR_PREFIX.length))) : undefined;
+}
+
 /** @type {(text: string, error: any) => string} */
 const withHiddenCause = (text, error) => text.replace(INTERNAL, () => hiddenCauseOf(error) ?? INTERNAL);
 

@@ -26,6 +26,11 @@ function codeOf(text) {
   return text.replace(NOT_CODE, (part) => " ".repeat(part.length));
 }
 
+/** @param {string} text Any number of statements. */
+export function statementsOf(text) {
+  return Array.from(codeOf(text).matchAll(STATEMENT), ({ 0: code, index }) => text.slice(index, index + code.length));
+}
+
 /** @param {string} text */
 function withSafeSettings(text) {
   if (!/PRAGMA/i.test(text)) return text;
