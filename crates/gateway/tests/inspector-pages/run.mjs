@@ -1,5 +1,5 @@
 // The inspector's pages in Chromium, against real nodes; and the linter and the type checker for their files.
-//   node run.mjs [WORD]       only cases with WORD in their names
+//   node run.mjs [--slow] [WORD]       only cases with WORD in their names; --slow runs those of the soak in place of the others
 // PROGRAM names the program (default: the debug build), CHROMIUM the browser (/usr/bin/chromium), PORT the first port (16560), PAGES the
 // folder of the pages' files, and SHOTS a folder for screenshots. `overview.png` there is the picture of the README, docs/guide/inspector.png:
 // make it on an idle machine, with an optimised program and LOAD_SECONDS=29.
@@ -9,19 +9,25 @@ import actors from "./cases/actors.mjs";
 import code from "./cases/code.mjs";
 import origins from "./cases/origins.mjs";
 import failedWork from "./cases/failed.mjs";
+import finding from "./cases/finding.mjs";
 import overview from "./cases/overview.mjs";
+import slow from "./cases/slow.mjs";
 import tokens from "./cases/tokens.mjs";
+import typescript from "./cases/typescript.mjs";
 import views from "./cases/views.mjs";
 import { launch } from "./lib/browser.mjs";
 import { dir, guardedNode } from "./lib/nodes.mjs";
+import { stopSharedRunner } from "./lib/runner.mjs";
 
-const only = process.argv[2] ?? "";
+const isSlow = process.argv[2] === "--slow";
+const only = process.argv[isSlow ? 3 : 2] ?? "";
+const cases = isSlow ? slow : { ...code, ...actors, ...finding, ...typescript, ...failedWork, ...tokens, ...origins, ...views, ...overview };
 const stop = await guardedNode();
 let passed = 0;
 let failed = 0;
 try {
 	const browser = await launch();
-	for (const [name, run] of Object.entries({ ...code, ...actors, ...failedWork, ...tokens, ...origins, ...views, ...overview }).filter(([name]) => name.includes(only))) {
+	for (const [name, run] of Object.entries(cases).filter(([name]) => name.includes(only))) {
 		const began = Date.now();
 		try {
 			await run(browser);
@@ -36,6 +42,7 @@ try {
 	}
 	await browser.close();
 } finally {
+	await stopSharedRunner();
 	await stop();
 }
 if (!failed) rmSync(dir, { recursive: true });

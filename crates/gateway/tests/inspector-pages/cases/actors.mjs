@@ -1,7 +1,7 @@
 // The list of actors, the page of an actor, and that of the cluster: what a user sees and does there is compared with the routes.
 import assert from "node:assert/strict";
-import { open } from "../lib/browser.mjs";
-import { PATIENCE_MS, PUBLISHABLE, ask, gateway, made, port } from "../lib/nodes.mjs";
+import { open, signIn } from "../lib/browser.mjs";
+import { ADMIN, PATIENCE_MS, PUBLISHABLE, ask, gateway, made, port } from "../lib/nodes.mjs";
 
 /** What must never become markup. Runs if it does. */
 const HOSTILE = "<img src=x onerror=window.broken=1><script>window.broken=1</script>";
@@ -38,10 +38,7 @@ export default {
 		};
 		await reaches("running", "approval");
 		const page = await open(browser, `#/actor/${id}`);
-		const press = async (label, question) => {
-			await page.part("Workflows").getByRole("button", { name: label }).click();
-			await page.page.getByRole("dialog").filter({ hasText: question }).getByRole("button", { name: label }).click();
-		};
+		const press = (label, question) => page.confirm("Workflows", label, question);
 		await page.row("approval").filter({ hasText: "waiting" }).filter({ hasText: "until after the year 275000" }).waitFor();
 		await page.part("Schedules").getByText("Continue workflow fulfil").waitFor();
 		await page.page.getByText("No queued messages").waitFor();
@@ -101,6 +98,7 @@ export default {
 		await page.sees("Saved.");
 		assert.equal((await ask("POST", `gateway/${id}/action/increment`, { args: [2] })).body.output, 42);
 		await text.fill('{"count":');
+		assert.equal(await page.page.getByText("Saved.").count(), 0);
 		await page.part("State").getByRole("button", { name: "Save" }).click();
 		await page.part("State").locator("output.bad").waitFor();
 
@@ -110,11 +108,25 @@ export default {
 		await page.page.getByRole("button", { name: "Cancel" }).click();
 		assert.equal((await ask("GET", `gateway/${id}/metadata`)).status, 200);
 		await destroy.click();
-		await page.page.getByRole("dialog").getByRole("button", { name: "Destroy" }).click();
-		await page.page.getByRole("alert").filter({ hasText: "404 actor.not_found" }).waitFor();
+		await page.page.goBack();
+		await page.page.getByRole("dialog").waitFor({ state: "hidden" });
+		await page.page.getByRole("link", { name: "first", exact: true }).click();
+		await page.confirm("Destroy", "Destroy", "Destroy counter first?");
+		await page.sees("The actor counter first has been destroyed.");
 		assert.equal((await ask("GET", `gateway/${id}/metadata`)).status, 404);
 		await page.page.goto(`${gateway}/inspector/ui/#/actors?name=counter&key=first`);
 		await page.sees("No actor has this key");
+		await page.close();
+	},
+
+	async "a state with a field that the code does not know is refused"(browser) {
+		const id = await made("counter", "mistyped");
+		const page = await open(browser, `#/actor/${id}`);
+		const before = await state(id);
+		await page.part("State").getByLabel("State").fill(JSON.stringify({ ...before, count: 5, cuont: 1 }));
+		await page.part("State").getByRole("button", { name: "Save" }).click();
+		await page.part("State").getByRole("status").getByText("has the field `cuont`").waitFor();
+		assert.deepEqual(await state(id), before);
 		await page.close();
 	},
 
@@ -222,6 +234,11 @@ export default {
 			await page.page.getByRole("link", { name: first, exact: true }).waitFor({ state: "detached" });
 		}
 		assert.deepEqual(seen.toSorted(), keys.toSorted());
+		await page.page.reload();
+		await signIn(page.page, ADMIN);
+		await page.page.getByRole("link", { name: "Previous page" }).click();
+		await page.page.getByRole("link", { name: "Next page" }).waitFor();
+		await page.page.getByRole("link", { name: "Previous page" }).waitFor();
 		await page.part("Find").getByLabel("Type").selectOption("kvStore");
 		await page.part("Find").getByRole("button", { name: "Find" }).click();
 		await page.part("Actors kvStore").getByText("50 actors on this page").waitFor();

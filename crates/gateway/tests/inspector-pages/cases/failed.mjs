@@ -1,17 +1,12 @@
 // The card "Failed work", with the schedules of a TypeScript actor.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
-import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { open } from "../lib/browser.mjs";
-import { PATIENCE_MS, program, withCluster } from "../lib/nodes.mjs";
+import { program, until, withCluster } from "../lib/nodes.mjs";
 
 const MAILER = fileURLToPath(new URL("../lib/mailer.mjs", import.meta.url));
 const MARKUP = "<img src=x onerror=window.broken=1>";
-
-async function until(what, check) {
-	for (const deadline = Date.now() + PATIENCE_MS; !(await check()); await delay(50)) assert.ok(Date.now() < deadline, what);
-}
 
 async function retriesAndDrops(browser, at) {
 	const ask = async (method, path, body) => (await fetch(`${at}/${path}`, { method, body: body && JSON.stringify(body) })).json();

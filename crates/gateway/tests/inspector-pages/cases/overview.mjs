@@ -50,6 +50,10 @@ export default {
 				await page.isSound("overview");
 				assert.equal(await page.page.evaluate(() => document.activeElement.textContent), "kvStore");
 
+				const tables = await open(browser, "#/cluster", { token: "", at });
+				const stateOfThird = tables.part("Nodes").getByRole("row").nth(3).locator(".pill");
+				await stateOfThird.getByText("up", { exact: true }).waitFor();
+
 				process.kill(pids[2], "SIGKILL");
 				const third = page.part("Nodes and shards").getByRole("listitem").filter({ hasText: "Node 3" });
 				await third.getByText("Its numbers are missing").waitFor();
@@ -60,6 +64,11 @@ export default {
 				await total(page, "Actors").getByText("373", { exact: true }).waitFor();
 				await page.sees(/Shard \d has a new owner: node 3 → [12]/);
 				await page.isSound("missing-node");
+				await stateOfThird.getByText(/unreachable|down/).waitFor();
+				await tables.page.context().setOffline(true);
+				await tables.page.getByRole("alert").filter({ hasText: "This page is from" }).waitFor();
+				await tables.isSound("cluster-with-dead-node");
+				await tables.close();
 
 				await page.page.context().setOffline(true);
 				await page.page.getByRole("alert").filter({ hasText: "These numbers are from" }).waitFor();
@@ -74,16 +83,21 @@ export default {
 		});
 	},
 
-	async "regions are shown for nodes, shards and actors"(browser) {
+	async "regions are shown for nodes, shards and actors, and so is a split"(browser) {
 		await withCluster("regions", ["--regions", "eu:1,us:1"], async (first) => {
 			const at = first.replace(/\d+$/, (port) => Number(port) + 1);
 			assert.equal(await call(at, "counter", "lobby", "increment", [1]), 200);
 			const page = await open(browser, "", { token: "", at });
 			await page.part("Nodes and shards").getByRole("heading", { name: "us 1 node" }).waitFor();
 			await total(page, "Actors").getByText("1", { exact: true }).waitFor();
+			const tables = await open(browser, "#/cluster", { token: "", at });
+			const shards = Number.parseInt(await tables.part("Shards").getByText(/^\d+ shards$/).textContent());
 			const split = await fetch(`${first}/cluster/shards/0/split`, { method: "POST" });
 			assert.ok(split.ok, await split.text());
 			await page.sees(/Shard \d+ is new/);
+			await tables.part("Shards").getByText(`${shards + 1} shards`).waitFor();
+			await tables.isSound("regions-after-split");
+			await tables.close();
 			await page.page.getByRole("link", { name: "Cluster" }).click();
 			const us = (part) => page.part(part).getByText("us", { exact: true }).first().waitFor();
 			await Promise.all(["Regions", "Nodes", "Shards"].map(us));

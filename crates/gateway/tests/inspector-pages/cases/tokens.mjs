@@ -43,6 +43,18 @@ export default {
 		}
 	},
 
+	async "an open page asks for a token when its own has expired"(browser) {
+		const page = await open(browser, "#/cluster", { token: "" });
+		await page.sees("Sign in");
+		await signIn(page.page, (await ask("POST", "cluster/tokens", { kind: "admin", expires: "5s" })).body.token);
+		await page.sees("Cluster pages");
+		await page.page.getByRole("alert").filter({ hasText: /401 .*expired/ }).waitFor();
+		await page.isSound("expired-token");
+		await signIn(page.page, ADMIN);
+		await page.sees("Cluster pages");
+		await page.close();
+	},
+
 	async "a secret token begins at the list of actors"(browser) {
 		await made("counter", "of a tenant");
 		const { body } = await ask("POST", "cluster/tokens", { kind: "secret", namespace: "default" });

@@ -10,9 +10,6 @@ export default {
 		const { page, part, row, sees, isSound, close } = await open(browser, "#/views");
 		await sees("No views");
 		assert.equal((await ask("PUT", "views/counts", { name: "counter", key_prefix: "viewed", fields: ["count"] })).status, 200);
-		await page.getByRole("link", { name: "Actors" }).click();
-		await page.getByRole("heading", { name: "Actors", level: 1 }).waitFor();
-		await page.getByRole("link", { name: "Views" }).click();
 		await row("counts").waitFor();
 		const run = () => part("Query").getByRole("button", { name: "Run" }).click();
 		await run();

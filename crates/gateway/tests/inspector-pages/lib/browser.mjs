@@ -59,6 +59,11 @@ export async function open(browser, hash, { token = ADMIN, at = gateway } = {}) 
 		row: (text) => page.getByRole("row").filter({ hasText: text }),
 		sees: (text) => page.getByText(text).first().waitFor(),
 		answered: (text) => part("Actions").getByLabel("Answer").filter({ hasText: text }).waitFor(),
+		/** Presses a button of a card, and confirms the question. */
+		async confirm(card, label, question) {
+			await part(card).getByRole("button", { name: label }).click();
+			await page.getByRole("dialog").filter({ hasText: question }).getByRole("button", { name: label }).click();
+		},
 		isSound: (name) => isSound(page, name),
 		async close() {
 			assert.deepEqual(problems, [], "errors of the page");

@@ -6,6 +6,7 @@ import { once } from "node:events";
 import { mkdtempSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 
 export const program = process.env.PROGRAM ?? fileURLToPath(new URL("../../../../../target/debug/clinch", import.meta.url));
@@ -15,6 +16,10 @@ export const dir = mkdtempSync(join(tmpdir(), "inspector-pages-"));
 export const PATIENCE_MS = 30_000;
 export const ADMIN = "for-administrators";
 export const PUBLISHABLE = "for-browsers";
+
+export async function until(what, check) {
+	for (const deadline = Date.now() + PATIENCE_MS; !(await check()); await delay(50)) assert.ok(Date.now() < deadline, what);
+}
 
 /** Starts one node with tokens, at `gateway`. Returns when it serves, with a function that stops it. */
 export async function guardedNode() {
@@ -51,8 +56,8 @@ export async function made(name, key) {
 }
 
 /** Runs `use` with the first gateway and the process ids of a cluster of `clinch up`, which has no tokens. */
-export async function withCluster(name, options, use) {
-	const up = spawn(program, ["up", ...options, "--base-port", `${port + 2}`, "--dir", join(dir, name)], { stdio: ["ignore", "pipe", "ignore"] });
+export async function withCluster(name, options, use, file = program) {
+	const up = spawn(file, ["up", ...options, "--base-port", `${port + 2}`, "--dir", join(dir, name)], { stdio: ["ignore", "pipe", "ignore"] });
 	const ended = once(up, "exit");
 	try {
 		const [ready] = await Promise.race([once(up.stdout, "data"), ended]);

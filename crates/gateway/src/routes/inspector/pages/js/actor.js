@@ -3,14 +3,16 @@
 import { actionsPart } from "./actions.js";
 import { statusPill } from "./actors.js";
 import { callsPart } from "./calls.js";
-import { during, outcome, sure } from "./controls.js";
+import { during, orForced, outcome, sure } from "./controls.js";
 import { databasePart } from "./database.js";
 import { card, code, el, facts, faint, heading, patch } from "./dom.js";
+import { exceptionsPart, failuresOf } from "./exceptions.js";
 import { failedPart } from "./failed.js";
-import { counted, keyOf, listed, regionOf, time } from "./format.js";
-import { ask, messageOf, session } from "./gateway.js";
+import { counted, keyOf, listed, numberOf, regionOf, time } from "./format.js";
+import { ask, hasCode, queryOf } from "./gateway.js";
 import { connectionsPart, schedulesPart } from "./holdings.js";
-import { repeat } from "./live.js";
+import { live, readAt } from "./live.js";
+import { describe, locate } from "./namespaces.js";
 import { problemList, warningList } from "./problems.js";
 import { queuesPart } from "./queues.js";
 import { statePart } from "./state.js";
@@ -18,18 +20,21 @@ import { turnsPart } from "./turns.js";
 import { workflowsPart } from "./workflows.js";
 
 const EVERY_MS = 2000;
+/** How long a TypeScript actor is read again after a sign of work. */
+const WATCH_MS = 10_000;
+/** For a TypeScript actor that cannot start. */
+const SKIP_HOOK = { advice: / So its `onDestroy` cannot run: .*$/, question: "So its onDestroy cannot run. Destroy it without that hook?", label: "Destroy" };
 
 /**
- * @param {string} path The address of the actor in the manager API.
+ * @param {import("./types.js").Inspected} actor
  * @param {string} label
- * @param {() => Promise<void>} reload
+ * @param {() => void} destroyed
  */
-function endCard(path, label, reload) {
+function endCard({ managed }, label, destroyed) {
 	const [button, said] = [el("button", { type: "button", class: "danger" }, "Destroy this actor"), outcome()];
 	button.addEventListener("click", () => during(button, said, async () => {
 		if (!(await sure(`Destroy ${label}? Its state, its KV entries, schedules and messages are gone for ever.`, "Destroy"))) return;
-		await ask(path, { method: "DELETE" });
-		await reload();
+		if (await orForced((isForced) => ask(managed("", isForced ? { "skip-hook": "true" } : {}), { method: "DELETE" }), SKIP_HOOK)) destroyed();
 	}));
 	return card("Destroy", "This cannot be undone", el("div", { class: "buttons" }, button, said));
 }
@@ -37,8 +42,8 @@ function endCard(path, label, reload) {
 /** @param {any} crash Why the actor cannot be woken, or its `run` hook fails. */
 function crashOf(crash) {
 	if (!crash) return false;
-	const found = `this actor has failed to start or to run ${counted(crash.failures, "time")}, last with \`${crash.group}.${crash.code}\``;
-	const next = "the log of its owner has the cause. If its state cannot be read, replace the state, or run the earlier code";
+	const found = `this actor has failed to start or to run ${counted(crash.failures, "time")}, last with ${crash.group}.${crash.code}`;
+	const next = "if its state cannot be read, replace the state, or run the earlier code";
 	return problemList("Crash", [{ level: "critical", found, next }]);
 }
 
@@ -49,53 +54,90 @@ function storedOf({ notWoken, notRead }) {
 }
 
 /** @param {import("./types.js").Route} route */
-export async function actorPage({ parts: [id = ""], query, signal, reload }) {
+export async function actorPage(route) {
+	const [id = ""] = route.parts;
 	const path = `gateway/${encodeURIComponent(id)}/inspector`;
-	const namespace = query.get("namespace") ?? session.namespace;
-	// The inspector token of an actor opens that actor, but not the list.
-	const describe = () => ask(`actors?${new URLSearchParams({ namespace, actor_ids: id })}`).then((found) => listed(found.actors)[0], () => undefined);
-	const [first, described] = await Promise.all([ask(`${path}/summary`), describe()]);
-	let info = described ?? {};
+	const [first, located] = await Promise.all([ask(`${path}/summary`), locate(id, route.namespace).catch(() => undefined)]);
+	let info = located ?? {};
+	const { namespace = route.namespace } = info;
 	const label = info.name ? `${info.name} ${keyOf(info.key)}` : id;
+	const list = `#/actors?${queryOf({ namespace, name: info.name })}`;
 	// The summary of a TypeScript actor has no status.
 	const isRust = first.status !== undefined;
-	let last = first;
-	const [status, notes, trouble] = [el("span"), el("div", { class: "rows" }), el("div")];
+	let [last, watchedUntil, lastCall] = [first, 0, 0];
+	const [status, notes, read, page] = [el("span"), el("div", { class: "rows" }), el("span"), el("div")];
+
+	/** @type {import("./types.js").Inspected} */
+	const actor = {
+		path,
+		isRust,
+		managed: (what, query) => `actors/${encodeURIComponent(id)}${what}?${queryOf({ namespace, ...query })}`,
+		async refresh() {
+			watchedUntil = Date.now() + WATCH_MS;
+			await show(await ask(`${path}/summary`));
+		},
+	};
+	const [turns, calls, exceptions, failed] = [turnsPart(actor), callsPart(), exceptionsPart(), failedPart(id)];
+	const wide = [workflowsPart(actor), statePart(actor), ...(first.isDatabaseEnabled ? [databasePart(actor)] : []), ...(isRust ? [turns] : [])];
+	const timed = [schedulesPart(), queuesPart(actor)];
+	const narrow = [failed, actionsPart(actor), ...timed, connectionsPart()];
 
 	/** @param {any} summary */
 	async function show(summary) {
 		last = summary;
 		turns.card.hidden = Boolean(summary.notWoken);
-		if (!isRust) info = (await describe()) ?? info;
-		patch(status, (!summary.notWoken || info.crash) && statusPill(summary.status ?? info.status));
+		patch(read, readAt(Date.now()));
+		showStatus(summary.status ?? info.status);
 		// The cards of a TypeScript actor's calls say more than its warnings.
 		patch(notes, isRust && crashOf(summary.crash), storedOf(summary), isRust && warningList(summary.warnings));
-		const parts = [...wide, ...narrow].filter((part) => part !== turns || !summary.notWoken);
-		await Promise.all([...parts.map((part) => part.update(summary)), calls?.read()]);
+		await Promise.all([...wide, ...narrow].map((part) => part.update(summary)));
 	}
-	const actor = { path, refresh: async () => show(await ask(`${path}/summary`)) };
-	const [turns, calls] = [turnsPart(actor), isRust ? undefined : callsPart(actor)];
-	const wide = [workflowsPart(actor), statePart(actor), ...(first.isDatabaseEnabled ? [databasePart(actor)] : []), ...(isRust ? [turns] : [])];
-	const timed = [schedulesPart(), queuesPart(actor)];
-	const failed = failedPart(id);
-	const narrow = [failed, actionsPart(actor), ...timed, connectionsPart()];
-	await show(first);
+	/** @param {string | undefined} now */
+	const showStatus = (now) => patch(status, (!last.notWoken || info.crash) && statusPill(now));
 
-	/** @param {() => Promise<unknown>} work */
-	const reporting = (work) => work().then(() => patch(trouble), (error) => patch(trouble, el("p", { role: "alert", class: "refusal" }, `This page is not up to date. ${messageOf(error)}`)));
-	// Reading its turns and its status does not wake a Rust actor, and reading the rest does. So an open page lets the actor sleep.
-	async function follow() {
-		const isBusy = listed(last.warnings).some((warning) => warning.code === "turn-running");
-		if ((await turns.read()) || isBusy) return actor.refresh();
-		for (const part of timed) part.update(last);
-		const now = info.name && (await describe());
-		if (now) patch(status, statusPill(now.status));
+	/** Reads the failures and calls, which wakes no actor. Returns whether they tell of new work. */
+	async function readWork() {
+		if (isRust) {
+			exceptions.show((await failuresOf({ id, namespace })).map((failure) => ({ ...failure, what: failure.action, agoMs: failure.ageMs })));
+			return (await turns.read()) || listed(last.warnings).some((warning) => warning.code === "turn-running");
+		}
+		const now = await ask(`${path}/calls`);
+		calls.show(now);
+		exceptions.show(now.failures);
+		const before = lastCall;
+		lastCall = Math.max(before, ...[...now.ended, ...now.failures].map((call) => Date.now() - call.agoMs));
+		return now.running.length > 0 || lastCall > before + EVERY_MS / 4;
 	}
-	repeat(EVERY_MS, signal, calls?.read ?? (() => reporting(follow)));
-	repeat(EVERY_MS, signal, async () => failed.update(last));
-	const list = `#/actors?${new URLSearchParams({ namespace, name: info.name ?? "" })}`;
-	return [
-		heading(info.name ? [faint(info.name), " ", keyOf(info.key)] : id, status, el("button", { type: "button", class: "end", click: () => reporting(actor.refresh) }, "Refresh")),
+
+	// Reading the summary wakes the actor. So that is done only after a sign of work, and an open page lets the actor sleep.
+	async function follow() {
+		// The inspector token of an actor opens that actor, but not the list.
+		const now = info.name ? await describe(id, namespace) : info;
+		if (!now) return destroyed();
+		info = now;
+		if (info.name) showStatus(info.status);
+		const isDue = !isRust && numberOf(last.schedules?.next?.[0]?.dueMs) < Date.now();
+		if ((await readWork()) || (isDue && info.status === "running")) return actor.refresh();
+		if (!isRust && info.status === "running" && Date.now() < watchedUntil) return show(await ask(`${path}/summary`));
+		await Promise.all([failed, ...timed].map((part) => part.update(last)));
+	}
+
+	const alive = new AbortController();
+	function destroyed() {
+		alive.abort();
+		page.replaceChildren(el("div", { class: "card alone" },
+			el("h1", {}, "Destroyed"), el("p", { role: "status" }, `The actor ${label} has been destroyed.`), el("a", { href: list }, "List the actors")));
+	}
+	/** @param {unknown} error */
+	const unlessGone = (error) => (hasCode(error, "actor.not_found") ? destroyed() : Promise.reject(error));
+
+	watchedUntil = Date.now() + WATCH_MS;
+	await Promise.all([show(first), readWork().catch(() => {})]);
+	const { mark, trouble } = live(EVERY_MS, { ...route, signal: AbortSignal.any([route.signal, alive.signal]) }, () => follow().catch(unlessGone));
+	const [refresh, said] = [el("button", { type: "button" }, "Refresh"), outcome()];
+	refresh.addEventListener("click", () => during(refresh, said, () => actor.refresh().catch(unlessGone)));
+	page.append(
+		heading(info.name ? [faint(info.name), " ", keyOf(info.key)] : id, status, el("span", { class: "end" }, said, mark, read, refresh)),
 		trouble,
 		el("div", { class: "rows" },
 			notes,
@@ -104,7 +146,7 @@ export async function actorPage({ parts: [id = ""], query, signal, reload }) {
 				["Created", info.create_ts && time(info.create_ts)], ["Id", code(id)],
 			])),
 			el("div", { class: "sides top" },
-				el("div", { class: "rows" }, calls?.running, calls?.failures, wide.map((part) => part.card), calls?.ended),
-				el("div", { class: "rows" }, narrow.map((part) => part.card), endCard(`actors/${encodeURIComponent(id)}?${new URLSearchParams({ namespace })}`, label, reload)))),
-	];
+				el("div", { class: "rows" }, !isRust && calls.running, exceptions.card, wide.map((part) => part.card), !isRust && calls.ended),
+				el("div", { class: "rows" }, narrow.map((part) => part.card), endCard(actor, label, destroyed)))));
+	return [page];
 }

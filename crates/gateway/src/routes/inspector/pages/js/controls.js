@@ -6,6 +6,9 @@ import { messageOf } from "./gateway.js";
 /** A place for the result of a button. */
 export const outcome = () => el("output", { role: "status" });
 
+/** @param {HTMLOutputElement} said Its result is not that of a later edit. */
+export const forget = (said) => void (said.className = said.textContent = "");
+
 /**
  * @param {string} label
  * @param {number} rows
@@ -22,7 +25,7 @@ export const editor = (label, rows, text) => el("textarea", { "aria-label": labe
 export async function during(button, said, work) {
 	if (button.ariaDisabled) return;
 	button.ariaDisabled = "true";
-	said.className = said.textContent = "";
+	forget(said);
 	try {
 		said.textContent = visible((await work()) || "");
 	} catch (error) {
@@ -46,7 +49,36 @@ export function form(button, said, work, ...children) {
 		event.preventDefault();
 		during(button, said, work);
 	};
-	return el("form", { class: "stack", submit }, ...children);
+	return el("form", { class: "stack", submit, input: () => forget(said) }, ...children);
+}
+
+/**
+ * Shows the page with this address. If it is the present one, it is read again.
+ * @param {string} hash
+ */
+export function go(hash) {
+	if (location.hash === hash) dispatchEvent(new HashChangeEvent("hashchange"));
+	else location.hash = hash;
+}
+
+/** Answers an open question with no. */
+export const dismiss = () => /** @type {HTMLDialogElement} */ (one("#sure")).close("");
+
+/**
+ * Sends a request. If its refusal ends with advice about a flag of the command line, the user is asked instead, and it is sent with that flag.
+ * @param {(isForced: boolean) => Promise<unknown>} send
+ * @param {{ advice: RegExp, question: string, label: string }} force
+ * @returns {Promise<boolean>} Whether it was done.
+ */
+export async function orForced(send, { advice, question, label }) {
+	try {
+		await send(false);
+	} catch (error) {
+		if (!advice.test(messageOf(error))) throw error;
+		if (!(await sure(`${messageOf(error).replace(advice, "")}\n\n${question}`, label))) return false;
+		await send(true);
+	}
+	return true;
 }
 
 /**

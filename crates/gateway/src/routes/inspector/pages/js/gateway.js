@@ -6,15 +6,20 @@ const base = new URL("../../", location.href);
 
 export const session = { token: "", namespace: "default" };
 
+/** @param {Record<string, string | undefined>} values Empty ones are left out. */
+export const queryOf = (values) => new URLSearchParams(Object.entries(values).flatMap(([name, value]) => (value ? [[name, value]] : [])));
+
 /** A response of the gateway that is an error. */
 export class Refusal extends Error {
 	/**
 	 * @param {number} status
 	 * @param {string} message
+	 * @param {string} [code] With its group, as in `actor.not_found`.
 	 */
-	constructor(status, message) {
+	constructor(status, message, code = "") {
 		super(message);
 		this.status = status;
+		this.code = code;
 	}
 }
 
@@ -24,6 +29,12 @@ export class Refusal extends Error {
  * @returns {error is Refusal}
  */
 export const isAboutToken = (error) => error instanceof Refusal && [401, 403].includes(error.status);
+
+/**
+ * @param {unknown} error
+ * @param {string} code
+ */
+export const hasCode = (error, code) => error instanceof Refusal && error.code === code;
 
 /** @param {unknown} error */
 export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
@@ -53,6 +64,7 @@ export async function ask(path, options = {}) {
 	} catch {
 		throw new Refusal(response.status, `${response.status}: ${text.slice(0, 200)}`);
 	}
-	if (!response.ok) throw new Refusal(response.status, `${response.status} ${value?.group}.${value?.code}: ${value?.message}`);
-	return value;
+	if (response.ok) return value;
+	const code = `${value?.group}.${value?.code}`;
+	throw new Refusal(response.status, `${response.status} ${code}: ${value?.message}`, code);
 }

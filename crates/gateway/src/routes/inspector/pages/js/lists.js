@@ -2,7 +2,8 @@
 
 import { sparkline } from "./chart.js";
 import { bar, code, el, empty, faint, numbers, optional, pill, table } from "./dom.js";
-import { UNKNOWN, ago, duration, keyOf, rate, time, whole } from "./format.js";
+import { UNKNOWN, ago, duration, rate, time, whole } from "./format.js";
+import { linkTo } from "./keys.js";
 import { average, quantile, typeId } from "./rates.js";
 
 /** @typedef {import("./types.js").Overview} Overview */
@@ -14,12 +15,6 @@ const HOTTEST = 6;
 
 /** @type {Record<string, string>} */
 const RUNNER_TONES = { ready: "good", draining: "notice", silent: "critical" };
-
-/** @param {import("./types.js").ActorRef} actor */
-const hrefOf = ({ id, namespace }) => `#/actor/${id}${namespace ? `?${new URLSearchParams({ namespace })}` : ""}`;
-
-/** @param {import("./types.js").ActorRef} actor */
-const linkTo = (actor) => el("a", { href: hrefOf(actor), title: actor.key }, actor.name ? keyOf(actor.key) : `${actor.id.slice(0, 12)}…`);
 
 /** @param {{ name: string, what: string }} call */
 const callOf = ({ name, what }) => (name || what ? [name || "other", " › ", what] : "Not served");

@@ -3,13 +3,15 @@
 import { Changes } from "./changes.js";
 import { chartCard } from "./chart.js";
 import { card, code, el, faint, heading, patch, pill } from "./dom.js";
+import { failuresOf } from "./exceptions.js";
 import { UNKNOWN, ago, counted, duration, rate, time, whole } from "./format.js";
 import { ask, isAboutToken, messageOf } from "./gateway.js";
 import { busiestList, failureList, hottestList, runnerList, slowestList, typeList } from "./lists.js";
-import { repeat } from "./live.js";
+import { readAt, repeat } from "./live.js";
 import { clusterMap } from "./map.js";
-import { problemList, verdict } from "./problems.js";
+import { bySeverity, problemList, verdict } from "./problems.js";
 import { Series, average, nodeRates, quantile } from "./rates.js";
+import { runProblems } from "./runs.js";
 
 /** @typedef {import("./types.js").Overview} Overview */
 /** @typedef {import("./types.js").Child} Child */
@@ -17,14 +19,27 @@ import { Series, average, nodeRates, quantile } from "./rates.js";
 
 const EVERY_MS = 1000;
 const TIMEOUT_MS = 5000;
+/** The time between two searches of the stored runs: at least this, and so many times what the last one took. */
+const [RUNS_EVERY_MS, RUNS_REST] = [3000, 10];
 /** The time over which the figures above the charts are averaged. */
 const FIGURES_MS = 3500;
 
 /** It outlives the page, so the charts go on after a look at an actor. */
 const series = new Series();
 
-/** @returns {Promise<Overview>} */
-const read = () => ask("cluster/overview", { signal: AbortSignal.timeout(TIMEOUT_MS) });
+/** @param {import("./types.js").Subject} actor */
+async function addCause(actor) {
+	const failures = actor.kind ? await failuresOf(actor) : [];
+	const isSame = (/** @type {any} */ failure) => failure.kind === actor.kind && failure.actor.key === actor.key && [failure.action, ""].includes(actor.action);
+	actor.cause = failures.find(isSame)?.cause;
+}
+
+async function read() {
+	/** @type {Overview} */
+	const overview = await ask("cluster/overview", { signal: AbortSignal.timeout(TIMEOUT_MS) });
+	await Promise.all(overview.problems.flatMap((problem) => problem.actors ?? []).map(addCause));
+	return overview;
+}
 
 /** @returns {Promise<string[]>} The types that the node can run. The page works without them. */
 const readTypes = () => ask("metadata", { signal: AbortSignal.timeout(TIMEOUT_MS) }).then((about) => Object.keys(about.actorNames ?? {}), () => []);
@@ -101,10 +116,12 @@ function totals(overview) {
 export async function overviewPage({ signal, reload }) {
 	const [first, served] = await Promise.all([read(), readTypes()]);
 	let overview = first;
+	/** @type {{ at: number, problems: import("./types.js").Problem[] } | undefined} The last search of the stored runs. */
+	let runs;
 	const changes = new Changes();
 	const place = () => el("div");
 	const [problems, map, types, hottest, failures, slowest, runners, busiest] = Array.from({ length: 8 }, place);
-	const [health, trouble, sums] = [el("span", { role: "status" }), place(), el("dl")];
+	const [health, runsRead, trouble, sums] = [el("span", { role: "status" }), el("span"), place(), el("dl")];
 	const charts = chartCards(overview.bucketEndsUs);
 	const body = el("div", { class: "rows" },
 		problems,
@@ -120,8 +137,10 @@ export async function overviewPage({ signal, reload }) {
 		series.add(overview);
 		const latest = series.recent(FIGURES_MS);
 		for (const chart of charts) chart.update({ points: series.points, latest, now: overview.at });
-		patch(health, verdict(overview.problems));
-		patch(problems, problemList("Problems", overview.problems));
+		const all = bySeverity([...overview.problems, ...(runs?.problems ?? [])]);
+		patch(health, verdict(all, Boolean(runs)));
+		patch(runsRead, runs && overview.at - runs.at > 2 * RUNS_EVERY_MS + TIMEOUT_MS && [faint("Runs: "), readAt(runs.at)]);
+		patch(problems, problemList("Problems", all));
 		patch(sums, totals(overview));
 		patch(map, clusterMap(overview, nodeRates(latest), changes.after(overview)));
 		patch(types, typeList(overview, series, uncounted(overview) === 0, served));
@@ -145,9 +164,18 @@ export async function overviewPage({ signal, reload }) {
 	const pause = el("button", { type: "button" }, "Pause");
 	pause.addEventListener("click", () => {
 		isPaused = !isPaused;
-		[pause.textContent, live.textContent, live.className] = isPaused ? ["Resume", "Paused", "faint"] : ["Pause", "Live", "live"];
+		[pause.textContent, live.textContent, live.className] = isPaused ? ["Resume", `Paused at ${time(overview.at)}`, "faint"] : ["Pause", "Live", "live"];
 	});
+	let runsDue = 0;
+	/** It looks at each actor, so a large cluster gets it less often. */
+	async function readRuns() {
+		const [began, at] = [performance.now(), overview.at];
+		if (began < runsDue) return;
+		runs = { at, problems: await runProblems(signal) };
+		runsDue = began + Math.max(RUNS_EVERY_MS, RUNS_REST * (performance.now() - began));
+	}
 	draw();
+	readRuns().then(() => repeat(EVERY_MS, signal, readRuns));
 	repeat(EVERY_MS, signal, async () => {
 		try {
 			const next = await read();
@@ -163,5 +191,5 @@ export async function overviewPage({ signal, reload }) {
 		}
 		live.hidden = body.classList.contains("stale");
 	});
-	return [heading(overview.cluster.name ? ["Overview ", faint(overview.cluster.name)] : "Overview", health, el("span", { class: "end" }, live, pause)), trouble, body];
+	return [heading(overview.cluster.name ? ["Overview ", faint(overview.cluster.name)] : "Overview", health, runsRead, el("span", { class: "end" }, live, pause)), trouble, body];
 }

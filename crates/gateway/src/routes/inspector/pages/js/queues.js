@@ -24,7 +24,8 @@ export function queuesPart({ path, refresh }) {
 		if (!(await sure("Remove all messages from the queues of this actor, except those that are being processed?", "Empty"))) return "";
 		const { removed } = await ask(`${path}/queue`, { method: "DELETE" });
 		await refresh();
-		return `${removed} removed.`;
+		// A runner does not count them.
+		return removed === undefined ? "Emptied." : `${removed} removed.`;
 	}));
 	const fields = form(add, said, push, el("label", {}, "Queue", name), el("label", {}, "Message, JSON", body), el("div", { class: "buttons" }, add, clear, said));
 	return {

@@ -1,7 +1,8 @@
-// The list of actors when it is filtered by state or key prefix. The gateway reads the stored states, and wakes no actor.
+// The list of actors when it is filtered by state or key prefix. The gateway reads the stored actors, and wakes no actor.
 
 import { code, el } from "./dom.js";
 import { ask } from "./gateway.js";
+import { prefixesOf } from "./keys.js";
 
 /** @typedef {{ namespace: string, name: string, prefix: string, where: string }} Search */
 
@@ -15,14 +16,19 @@ const conditionsOf = (where) => where.split(/\s+and\s+(?=(?:[^"]*"[^"]*")*[^"]*$
 export const pathsOf = (where) => [...new Set(conditionsOf(where).map((condition) => /^(?:\\.|[^=!<>~])*/.exec(condition)?.[0].trim() ?? ""))];
 
 /**
+ * One page of `POST /actors/find`. The spellings of the prefix are searched one after the other, so a cursor begins with the number of one.
  * @param {Search} search
  * @param {string} cursor
  * @param {object} more Further members of the query.
  * @param {AbortSignal} signal
  */
-function page({ namespace, name, prefix, where }, cursor, more, signal) {
-	const body = JSON.stringify({ name: name || null, key_prefix: prefix, where: conditionsOf(where), ...more });
-	return ask(`actors/find?${new URLSearchParams({ namespace, cursor })}`, { method: "POST", body, signal });
+export async function page({ namespace, name, prefix, where }, cursor, more, signal) {
+	const [prefixes, at] = [prefixesOf(prefix), Number(cursor[0] ?? 0)];
+	const body = JSON.stringify({ name: name || null, key_prefix: prefixes[at], where: conditionsOf(where), ...more });
+	const found = await ask(`actors/find?${new URLSearchParams({ namespace, cursor: cursor.slice(1) })}`, { method: "POST", body, signal });
+	const next = found.cursor ? `${at}${found.cursor}` : at + 1 < prefixes.length ? `${at + 1}` : "";
+	// Each spelling looks at the same actors.
+	return { ...found, cursor: next, searched: at ? 0 : found.searched };
 }
 
 /**

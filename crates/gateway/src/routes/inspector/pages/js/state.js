@@ -1,9 +1,12 @@
 // The state of an actor: shows it, and replaces it as a whole. A refresh does not overwrite what the user has edited.
 
-import { during, editor, outcome, sure } from "./controls.js";
+import { during, editor, forget, orForced, outcome, sure } from "./controls.js";
 import { card, el } from "./dom.js";
 import { pretty } from "./format.js";
 import { ask } from "./gateway.js";
+
+/** For the state of a TypeScript actor with values that JSON cannot carry. */
+const FORCE = { advice: / Change it in an action, or accept the loss with --force .*$/, question: "An action can change it without a loss. Replace it anyway?", label: "Replace" };
 
 /**
  * @param {import("./types.js").Inspected} actor
@@ -15,20 +18,24 @@ export function statePart({ path, refresh }) {
 	/** The text that was last read from the actor. */
 	let known = "";
 	let hadState = true;
-	text.addEventListener("input", () => (discard.hidden = text.value === known));
+	text.addEventListener("input", () => {
+		discard.hidden = text.value === known;
+		forget(said);
+	});
 	discard.addEventListener("click", () => during(discard, said, async () => {
 		text.value = known;
 		text.focus();
 		await refresh();
 	}));
 	save.addEventListener("click", () => during(save, said, async () => {
-		JSON.parse(text.value);
+		const edited = text.value;
+		JSON.parse(edited);
 		const now = pretty((await ask(`${path}/state`)).state);
 		if (now !== known && !(await sure(`The state has changed since it was shown here. It is now\n${now}\nReplace it anyway?`, "Replace"))) return "Not saved.";
-		await ask(`${path}/state`, { method: "PATCH", body: `{"state":${text.value}}` });
-		known = text.value;
+		if (!(await orForced((isForced) => ask(`${path}/state${isForced ? "?force=true" : ""}`, { method: "PATCH", body: `{"state":${edited}}` }), FORCE))) return "Not saved.";
+		known = edited;
 		await refresh();
-		return "Saved.";
+		return text.value === known ? "Saved." : "";
 	}));
 	return {
 		card: card("State", "JSON. Saving replaces all of it", text, el("div", { class: "buttons" }, save, discard, said)),

@@ -10,11 +10,12 @@ export const loading = () => [
 
 /**
  * @param {unknown} error
- * @param {() => void} reload
+ * @param {import("./types.js").Route} route
+ * @param {() => void} signedIn Called when `session` has a new token and namespace.
  * @returns {Node[]}
  */
-export function failed(error, reload) {
-	if (isAboutToken(error)) return [signIn(error, reload)];
+export function failed(error, { namespace, reload }, signedIn) {
+	if (isAboutToken(error)) return [signIn(error, namespace, signedIn)];
 	const title = error instanceof Refusal && error.status === 404 ? "Not found" : "This page cannot be shown";
 	const buttons = el("div", { class: "buttons" }, el("button", { type: "button", class: "primary", click: reload }, "Try again"), el("a", { href: "#/actors" }, "List the actors"));
 	return [el("div", { class: "card alone" }, el("h1", {}, title), el("p", { role: "alert", class: "refusal" }, messageOf(error)), buttons)];
@@ -22,9 +23,10 @@ export function failed(error, reload) {
 
 /**
  * @param {Refusal} refusal
- * @param {() => void} reload
+ * @param {string} proposed The namespace of the page.
+ * @param {() => void} signedIn
  */
-function signIn(refusal, reload) {
+function signIn(refusal, proposed, signedIn) {
 	// Where the browser does not separate the windows, the opener could read what is typed here.
 	if (window.opener) {
 		const why = "Another page has opened this one, and could read a token. Open a new tab, and enter this address there.";
@@ -33,13 +35,13 @@ function signIn(refusal, reload) {
 	// Not a password field: a password manager would offer the token to pages of actors, too.
 	const masked = { class: "masked", autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
 	const token = el("input", { ...masked, name: "token", required: true, pattern: String.raw`\s*[!-~]+\s*`, title: "Letters, digits and signs of ASCII", "data-first": true });
-	const namespace = el("input", { name: "namespace", required: true, value: session.namespace, autocapitalize: "off" });
+	const namespace = el("input", { name: "namespace", required: true, value: proposed, autocapitalize: "off" });
 	/** @param {Event} event */
 	const submit = (event) => {
 		event.preventDefault();
 		Object.assign(session, { token: token.value.trim(), namespace: namespace.value.trim() });
 		token.value = "";
-		reload();
+		signedIn();
 	};
 	const title = !session.token ? "Sign in" : refusal.status === 403 ? "This token may not see this page" : "This token is not accepted";
 	return el("div", { class: "card alone" },

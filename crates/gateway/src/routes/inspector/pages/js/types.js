@@ -4,6 +4,7 @@
  * @typedef {object} Route
  * @property {string[]} parts The parts of the path after the name of the page.
  * @property {URLSearchParams} query
+ * @property {string} namespace That of the query, or else the last one.
  * @property {AbortSignal} signal Ends when the user leaves the page.
  * @property {() => Promise<void>} reload Shows the page anew.
  */
@@ -13,7 +14,17 @@
 
 /** @typedef {{ name: string, typescript: boolean }} ActorType */
 /** @typedef {{ id: string, namespace?: string, name?: string, key?: string }} ActorRef */
-/** @typedef {{ level: "critical" | "warning" | "notice", found: string, next: string }} Problem */
+/** @typedef {ActorRef & { kind?: string, action?: string, cause?: string }} Subject An actor that a problem names, with its failure. */
+
+/**
+ * @typedef {object} Problem
+ * @property {"critical" | "warning" | "notice"} level
+ * @property {string} found
+ * @property {string} [detail]
+ * @property {string} [next] What to do about it.
+ * @property {Subject[]} [actors]
+ * @property {{ href: string, label: string }} [more] A page with the whole list.
+ */
 
 /**
  * @typedef {object} ClusterNode
@@ -85,6 +96,8 @@
  * What the parts of an actor's page know of it.
  * @typedef {object} Inspected
  * @property {string} path The path of its inspector routes.
+ * @property {(what: string, query?: Record<string, string>) => string} managed The path of one of its routes below `/actors`.
+ * @property {boolean} isRust
  * @property {() => Promise<void>} refresh Reads the actor again.
  */
 

@@ -1,11 +1,13 @@
 // The views of a namespace, and a box for SQL over them.
 
-import { editor, form, outcome } from "./controls.js";
+import { editor, form, go, outcome } from "./controls.js";
 import { cell } from "./database.js";
-import { card, code, el, empty, heading, numbers, pill, table } from "./dom.js";
+import { card, code, el, empty, heading, numbers, patch, pill, table } from "./dom.js";
 import { counted, listed, plain, whole } from "./format.js";
-import { ask, session } from "./gateway.js";
+import { ask } from "./gateway.js";
+import { live } from "./live.js";
 
+const EVERY_MS = 2000;
 /** Rows that are shown. */
 const SHOWN = 1000;
 
@@ -37,18 +39,25 @@ function sqlCard(of, first) {
 }
 
 /** @param {import("./types.js").Route} route */
-export async function viewsPage({ query, signal }) {
-	const namespace = query.get("namespace") ?? session.namespace;
+export async function viewsPage(route) {
+	const { namespace, signal } = route;
 	const of = new URLSearchParams({ namespace });
-	const views = listed((await ask(`views?${of}`, { signal })).views);
+	const [hint, list, query] = [el("span"), el("div"), el("div")];
+	async function read() {
+		const views = listed((await ask(`views?${of}`, { signal })).views);
+		const heads = ["View", "Type", "Conditions and columns", "State", numbers("Unreadable"), numbers("File")];
+		patch(hint, counted(views.length, "view"));
+		patch(list, views.length ? table("Views", heads, views.map(rowOf)) : empty("No views", "Add one with ", code("clinch views create"), "."));
+		if (views.length && !query.firstChild) query.append(sqlCard(of, views[0].name));
+	}
+	await read();
 	const space = el("input", { name: "namespace", value: namespace, required: true, autocapitalize: "off", autocomplete: "off" });
 	/** @param {Event} event */
 	const submit = (event) => {
 		event.preventDefault();
-		location.hash = `#/views?${new URLSearchParams({ namespace: space.value.trim() })}`;
+		go(`#/views?${new URLSearchParams({ namespace: space.value.trim() })}`);
 	};
 	const filter = el("form", { class: "filter", submit }, el("label", {}, "Namespace", space), el("button", {}, "Show"));
-	const heads = ["View", "Type", "Conditions and columns", "State", numbers("Unreadable"), numbers("File")];
-	const list = views.length ? table("Views", heads, views.map(rowOf)) : empty("No views", "Add one with ", code("clinch views create"), ".");
-	return [heading("Views"), card("Views", counted(views.length, "view"), filter, list), ...views.slice(0, 1).map(({ name }) => sqlCard(of, name))];
+	const { mark, trouble } = live(EVERY_MS, route, read);
+	return [heading("Views", el("span", { class: "end" }, mark)), trouble, el("div", { class: "rows" }, card("Views", hint, filter, list), query)];
 }

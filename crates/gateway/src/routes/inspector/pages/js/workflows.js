@@ -6,7 +6,7 @@ import { duration, listed, plain, time } from "./format.js";
 import { ask } from "./gateway.js";
 
 /** @type {Record<string, string>} */
-const TONES = { done: "good", running: "notice", waiting: "notice", undoing: "warning", failed: "critical", parked: "critical" };
+export const RUN_TONES = { done: "good", running: "notice", waiting: "notice", undoing: "warning", failed: "critical", parked: "critical" };
 /** Steps that a question names. */
 const NAMED_MAX = 20;
 
@@ -33,14 +33,29 @@ function timeline(run) {
 		];
 		// RivetKit records times only for steps and loops.
 		const isTimed = entry.beganMs !== null;
-		const track = isTimed && bar([[TONES[entry.status] ?? "waited", (entry.beganMs - first) / span, took / span]]);
-		return [[entry.name, el("p", {}, notes.filter(Boolean).join(" · "))], pill(entry.status, TONES[entry.status]), track, isTimed && duration(took)];
+		const track = isTimed && bar([[RUN_TONES[entry.status] ?? "waited", (entry.beganMs - first) / span, took / span]]);
+		return [[entry.name, el("p", {}, notes.filter(Boolean).join(" · "))], pill(entry.status, RUN_TONES[entry.status]), track, isTimed && duration(took)];
 	});
 	return rows.length > 0 && table(`Timeline of ${run.name}`, [{ title: "Operation", class: "breaks" }, "Status", optional("Timeline", "track"), numbers("Took")], rows);
 }
 
+/** @type {(name: string, failed: string[]) => string} */
+const continuing = (name, failed) => `Continue ${name} ${failed.length ? `at ${failed.join(", ")}` : "where it has stopped"}? Finished steps do not run again.`;
+
 /**
- * The command that retries a run, and the question before it.
+ * The command that retries the run of a TypeScript actor, and the question before it.
+ * @param {string} name
+ * @param {any} plan Null unless the run has failed or was cancelled.
+ * @returns {[string, string?]}
+ */
+function hostedRetryOf(name, plan) {
+	if (!plan) throw new Error("There is nothing to retry.");
+	if (plan.refusal) throw new Error(`The run cannot continue, because ${plan.refusal}. A TypeScript actor has one run, so start the work again in a new actor.`);
+	return ["retry", `${continuing(name, plan.failed)} The actor stops for a moment.`];
+}
+
+/**
+ * The command that retries the run of a Rust actor, and the question before it.
  * @param {string} name
  * @param {any} plan Null unless the run has failed.
  * @returns {[string, string?]}
@@ -48,7 +63,7 @@ function timeline(run) {
 function retryOf(name, plan) {
 	if (!plan) return ["resume"];
 	const late = plan.mayRepeatCalls ? " The unfinished step began more than 24 hours ago, so its calls of actors take effect again." : "";
-	if (!plan.whyNewRun) return ["resume", `Continue ${name} ${plan.failed.length ? `at ${plan.failed.join(", ")}` : "where it has stopped"}? Finished steps do not run again.${late}`];
+	if (!plan.whyNewRun) return ["resume", continuing(name, plan.failed) + late];
 	const more = plan.repeated.length + plan.omitted - NAMED_MAX;
 	const steps = plan.repeated.length ? ` These steps run again: ${plan.repeated.slice(0, NAMED_MAX).join(", ")}${more > 0 ? `, and ${more} more` : ""}.` : "";
 	return ["restart", `${name} cannot continue: ${plan.whyNewRun}. Start a new run, with new automatic keys?${steps}`];
@@ -58,14 +73,14 @@ function retryOf(name, plan) {
  * @param {import("./types.js").Inspected} actor
  * @returns {import("./types.js").Part}
  */
-export function workflowsPart({ path, refresh }) {
+export function workflowsPart({ path, managed, isRust, refresh }) {
 	const [place, said] = [el("div", { class: "rows" }), outcome()];
 	const shown = card("Workflows", "The latest run of each", place, said);
 	/**
 	 * @param {string} name Of the workflow.
 	 * @param {string} command
 	 */
-	const send = (name, command) => ask(`${path}/workflow/${command}`, { method: "POST", body: JSON.stringify({ name }) });
+	const send = (name, command) => ask(isRust ? `${path}/workflow/${command}` : managed("/workflow"), { method: "POST", body: JSON.stringify(isRust ? { name } : { command }) });
 	/**
 	 * @param {string} name Of the workflow.
 	 * @param {string} command
@@ -75,7 +90,7 @@ export function workflowsPart({ path, refresh }) {
 	function button(name, command, label, question) {
 		const made = el("button", { type: "button", class: question && "danger" }, label);
 		made.addEventListener("click", () => during(made, said, async () => {
-			const [sent, asked] = command === "retry" ? retryOf(name, (await send(name, "plan")).plan) : [command, question];
+			const [sent, asked] = command === "retry" ? (isRust ? retryOf : hostedRetryOf)(name, (await send(name, "plan")).plan) : [command, question];
 			if (asked && !(await sure(asked, label))) return "";
 			const { changed } = await send(name, sent);
 			await refresh();
@@ -83,23 +98,29 @@ export function workflowsPart({ path, refresh }) {
 		}));
 		return made;
 	}
-	/**
-	 * @param {any} run
-	 * @param {boolean} isRust Only such a run has a version and commands.
-	 */
-	function runOf(run, isRust) {
+	/** @param {any} run */
+	function buttonsOf({ name, status }) {
 		/** @param {...string} all */
-		const is = (...all) => all.includes(run.status);
+		const is = (...all) => all.includes(status);
+		if (!isRust) {
+			const cancel = `Cancel ${name}? Its steps are not undone, and the actor stops for a moment.`;
+			return [is("failed", "cancelled") && button(name, "retry", "Retry"), is("running", "undoing") && button(name, "cancel", "Cancel the run", cancel)];
+		}
+		return [
+			!is("done") && button(name, "retry", "Retry"),
+			is("running", "parked") && button(name, "cancel", "Cancel the run", `Cancel ${name}, and undo its steps?`),
+			is("parked", "undoing") && button(name, "discard", "Discard", `End ${name} without undoing its steps?`),
+		];
+	}
+	/** @param {any} run */
+	function runOf(run) {
 		return el("div", {},
 			facts([
-				["Workflow", [run.name, " ", isRust && faint(`version ${run.version}`)]], ["Status", pill(run.status, TONES[run.status])], ["Began", run.beganMs && time(run.beganMs)],
+				["Workflow", [run.name, " ", isRust && faint(`version ${run.version}`)]], ["Status", pill(run.status, RUN_TONES[run.status])], ["Began", run.beganMs && time(run.beganMs)],
 				["Parked", plain(run.parked)], ["Error", plain(run.error)], ["Not shown", run.omitted ? `${run.omitted} earlier operations` : ""],
 			]),
 			timeline(run),
-			isRust && el("div", { class: "buttons" },
-				!is("done") && button(run.name, "retry", "Retry"),
-				is("running", "parked") && button(run.name, "cancel", "Cancel the run", `Cancel ${run.name}, and undo its steps?`),
-				is("parked", "undoing") && button(run.name, "discard", "Discard", `End ${run.name} without undoing its steps?`)));
+			el("div", { class: "buttons" }, buttonsOf(run)));
 	}
 	return {
 		card: shown,
@@ -108,7 +129,7 @@ export function workflowsPart({ path, refresh }) {
 			const all = workflowRuns ?? workflowHistory;
 			shown.hidden = !isWorkflowEnabled || !Array.isArray(all);
 			const focused = place.contains(document.activeElement) && document.activeElement?.textContent;
-			const runs = listed(all).map((run) => runOf(run, !workflowRuns));
+			const runs = listed(all).map(runOf);
 			place.replaceChildren(...(runs.length ? runs : [empty("No workflow runs")]));
 			[...place.querySelectorAll("button")].find((each) => each.textContent === focused)?.focus();
 		},
