@@ -1,5 +1,4 @@
 // An operator finds an actor, by what was typed or from a problem, and stays in the namespace.
-import assert from "node:assert/strict";
 import { open, signIn } from "../lib/browser.mjs";
 import { ADMIN, ask, made } from "../lib/nodes.mjs";
 

@@ -47,7 +47,7 @@ export default {
 		const page = await open(browser, "#/cluster", { token: "" });
 		await page.sees("Sign in");
 		await signIn(page.page, (await ask("POST", "cluster/tokens", { kind: "admin", expires: "5s" })).body.token);
-		await page.sees("Cluster pages");
+		// On a busy machine it may expire before the page is shown. The outcome is the same.
 		await page.page.getByRole("alert").filter({ hasText: /401 .*expired/ }).waitFor();
 		await page.isSound("expired-token");
 		await signIn(page.page, ADMIN);

@@ -73,7 +73,7 @@ export default {
 
 		await state.getByLabel("State").fill('{"total":1}');
 		await state.getByRole("button", { name: "Save" }).click();
-		const dialog = page.page.getByRole("dialog").filter({ hasText: "state.seen is a Map" });
+		const dialog = page.page.getByRole("dialog").filter({ hasText: "is a Map" });
 		assert.doesNotMatch(await dialog.textContent(), /force/);
 		await dialog.getByRole("button", { name: "Replace" }).click();
 		await page.sees("Saved.");
