@@ -54,8 +54,8 @@ pub mod internal {
         pub use clinch_shard::images::Reply;
 
         pub use crate::images::{
-            ACTORS_AT_ONCE, Owners, Request, database, edit, export, file, import, malformed, namespace, past, replace,
-            scratch, session,
+            ACTORS_AT_ONCE, Owners, Request, database, edit, export, file, import, malformed, namespace,
+            past, replace, scratch, session,
         };
     }
 }
