@@ -46,7 +46,7 @@ pub const OUTBOX_MAX: usize = 1000;
 pub const CONNS_MAX: usize = 10_000;
 /// Maximum size of encoded connection parameters, in bytes. They come in a header, so see [`HEADERS_MAX`].
 pub const PARAMS_MAX: usize = HEADERS_MAX;
-/// The same for a connection that stays open. They are in its record, and one batch may write the records of all connections of an actor.
+/// The same for a connection that stays open. They are in its record, which each change of the connection writes again.
 pub const STORED_PARAMS_MAX: usize = 4 << 10;
 /// Maximum size of an encoded connection state, in bytes.
 pub const CONN_STATE_MAX: usize = 64 << 10;

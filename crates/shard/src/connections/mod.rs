@@ -5,9 +5,10 @@
 //! continues where the old one ended. A connection that cannot get all of its events is closed; none is skipped silently.
 //! Connections neither wake their actor nor keep it awake.
 //! The folder also has their table in memory (`subscribers`), their records (`records`, `loading`), the polls of gateways (`delivery`, `relays`),
-//! their limit (`capacity`), their part in a move (`moves`), and the listeners in this process (`events`).
+//! their limits (`capacity`, `batches`), their part in a move (`moves`), and the listeners in this process (`events`).
 //! Not here: the turns that open, use and end connections (`shard::connection_hooks`), sockets (crate `clinch_gateway`).
 
+mod batches;
 mod capacity;
 mod delivery;
 pub(crate) mod events;
@@ -17,7 +18,6 @@ pub(crate) mod records;
 mod relays;
 pub(crate) mod subscribers;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use clinch_actor::{Audience, ConnOp, ConnSeat, EventOut, Registry};
@@ -93,6 +93,7 @@ impl Connections<'_> {
             return;
         };
         let (actor, record) = (subscriber.actor, subscriber.record());
+        self.table.unwritten.remove(&conn);
         self.put_conn_record(actor, conn, record);
     }
 
@@ -100,12 +101,16 @@ impl Connections<'_> {
         if record.subject.0.is_some() && !(self.has_newest_layout)() {
             record.subject.0 = None;
         }
-        self.commit
-            .put_encoded(records::conn(actor, conn), codec::encode(&record), "a connection");
+        match codec::encode(&record) {
+            Ok(bytes) => self.commit.put_once(records::conn(actor, conn), bytes.into()),
+            Err(error) => self
+                .commit
+                .fail(format!("a connection cannot be encoded: {error}")),
+        }
     }
 
     /// Finds the recipients of the events and messages of an executed turn. Writes them to the store now, and returns them for
-    /// delivery after the commit. `is_durable`: the turn is written.
+    /// delivery after the commit. `is_durable`: the turn is written. `is_last`: the actor is deleted in the same batch.
     pub(crate) fn prepare_deliveries(
         &mut self,
         actor: ActorId,
@@ -113,6 +118,7 @@ impl Connections<'_> {
         events: &[EventOut],
         ops: Vec<ConnOp>,
         is_durable: bool,
+        is_last: bool,
     ) -> Option<Deliveries> {
         if !self.table.by_actor.contains_key(&actor) || (events.is_empty() && ops.is_empty()) {
             return None;
@@ -127,6 +133,7 @@ impl Connections<'_> {
         let mut closed = Vec::new();
         for op in ops {
             match op {
+                ConnOp::State { .. } if is_last => {}
                 ConnOp::State { conn, state } => self.set_conn_state(actor, conn, state),
                 ConnOp::Message { conn, text, data } => {
                     let data = data.into();
@@ -139,9 +146,10 @@ impl Connections<'_> {
             }
         }
         let mut items = self.addressed(actor, version.0, &emitted);
-        // What has no recipient is not stored: a subscription applies only to later turns.
+        // What has no recipient is not stored: a subscription applies only to later turns. But a later owner takes a connection
+        // whose close is not written as open.
         let mut heard = items.iter().map(|(_, conns)| !conns.is_empty());
-        emitted.retain(|_| heard.next().unwrap_or(false));
+        emitted.retain(|_| heard.next().unwrap_or(false) || !self.table.unwritten.is_empty());
         items.retain(|(_, conns)| !conns.is_empty());
         if is_durable && !emitted.is_empty() {
             self.store_events(actor, version.0, emitted);
@@ -151,6 +159,10 @@ impl Connections<'_> {
                 subscriber.unsubscribe_all(version.0);
             }
             if self.begin_close(conn, code, &reason) {
+                // The close commits with its turn. After the last turn, `drop_conns_of` writes it.
+                if !is_last && self.table.unwritten.contains(&conn) {
+                    self.put_conn(conn);
+                }
                 items.push((Arc::new(ConnItem::Close { code, reason }), vec![conn]));
             }
         }
@@ -247,11 +259,7 @@ impl Connections<'_> {
                 .map(|(v, ..)| *v)
         };
         let needed = of_actor.conns.iter().filter_map(needed).min().unwrap_or(u64::MAX);
-        let mut slow = BTreeSet::new();
-        loop {
-            let Some(of_actor) = self.table.by_actor.get_mut(&actor) else {
-                return;
-            };
+        while let Some(of_actor) = self.table.by_actor.get(&actor) {
             let Some(&(oldest, len)) = of_actor.stored.front() else {
                 break;
             };
@@ -260,26 +268,26 @@ impl Connections<'_> {
             if oldest > of_actor.delivered || (oldest >= needed && !full) {
                 break;
             }
+            if oldest >= needed {
+                let behind = |conn: &&ConnId| {
+                    let subscriber = self.table.subscribers.get(conn);
+                    subscriber
+                        .and_then(|subscriber| subscriber.waiting.front())
+                        .is_some_and(|(v, ..)| *v <= oldest)
+                };
+                let slow: Vec<ConnId> = of_actor.conns.iter().filter(behind).copied().collect();
+                for conn in slow {
+                    self.close_slow(conn);
+                }
+            }
+            // A gap must not be committed before the closes that hide it.
+            let is_written = self.table.unwritten.is_empty();
+            let Some(of_actor) = self.table.by_actor.get_mut(&actor).filter(|_| is_written) else {
+                break;
+            };
             of_actor.stored.pop_front();
             of_actor.stored_bytes -= len;
             self.commit.delete(records::events(actor, oldest));
-            let of_actor = self.table.by_actor.get(&actor);
-            let behind = |conn: &&ConnId| {
-                let subscriber = self.table.subscribers.get(conn);
-                subscriber
-                    .and_then(|subscriber| subscriber.waiting.front())
-                    .is_some_and(|(v, ..)| *v <= oldest)
-            };
-            if oldest >= needed {
-                slow.extend(
-                    of_actor
-                        .into_iter()
-                        .flat_map(|of_actor| of_actor.conns.iter().filter(behind).copied()),
-                );
-            }
-        }
-        for conn in slow {
-            self.close_slow(conn);
         }
     }
 
@@ -296,7 +304,7 @@ impl Connections<'_> {
         subscriber.phase = Phase::Closing(code, reason.to_owned());
         let actor = subscriber.actor;
         self.seats.remove(actor, conn);
-        self.put_conn(conn);
+        self.put_close(conn);
         self.table.closing.push(conn);
         true
     }
@@ -326,15 +334,12 @@ impl Connections<'_> {
     /// Notes in the store that some events of a closing connection are deleted there. This owner has them in memory, but a
     /// later owner must not deliver the rest.
     fn note_gap(&mut self, conn: ConnId) {
-        let subscriber = self.table.subscribers.get(&conn);
-        let Some(subscriber) = subscriber.filter(|subscriber| matches!(subscriber.phase, Phase::Closing(..)))
-        else {
-            return;
-        };
-        let actor = subscriber.actor;
-        let mut record = subscriber.record();
-        record.closing = Some((AGAIN, EVENTS_LOST.to_owned()));
-        self.put_conn_record(actor, conn, record);
+        if let Some(subscriber) = self.table.subscribers.get_mut(&conn)
+            && matches!(subscriber.phase, Phase::Closing(..))
+            && !std::mem::replace(&mut subscriber.has_gap, true)
+        {
+            self.put_close(conn);
+        }
     }
 
     /// The type of an actor that may be asleep.
@@ -370,10 +375,14 @@ impl Connections<'_> {
         let Some(subscriber) = self.table.subscribers.get_mut(&conn) else {
             return;
         };
-        let actor = subscriber.actor;
+        let (actor, kind) = (subscriber.actor, subscriber.seat.kind);
         let phase = std::mem::replace(&mut subscriber.phase, Phase::Gone);
         self.seats.remove(actor, conn);
+        let is_unwritten = self.table.unwritten.remove(&conn);
         if !is_over && matches!(phase, Phase::Closing(..)) {
+            if is_unwritten {
+                self.put_conn_record(actor, conn, ConnRecord::ended(kind));
+            }
             if let Some(uncounted) = self.table.by_actor.get_mut(&actor).and_then(|it| it.uncounted()) {
                 uncounted.insert(conn);
             }
@@ -480,6 +489,11 @@ impl Connections<'_> {
                 .commit
                 .answer_after(self.commit.horizon(), call, Err(unknown(conn).into()));
         };
+        if !self.has_room() {
+            // Routers retry after this error.
+            let (what, limit) = ("the batch of the shard".to_owned(), batches::ROOM as u64);
+            return self.answer(call, Err(CallError::Overloaded { what, limit }));
+        }
         let version = match self.version_now(actor) {
             Ok(version) => version,
             Err(error) => return self.commit.unreadable(&error),

@@ -10,6 +10,7 @@ use clinch_actor::{Audience, ConnSeat};
 use clinch_types::codec::CodecError;
 use clinch_types::{ActorId, ConnId, ConnItem, ConnKind, Trailing, codec};
 
+use super::delivery::{AGAIN, EVENTS_LOST};
 use crate::store::keys::with_id;
 use crate::store::kinds::RecordKind;
 
@@ -62,11 +63,24 @@ pub(crate) struct ConnRecord {
 }
 
 impl ConnRecord {
+    /// The shortest record of a connection for which no hook will run. A later owner delivers only its close.
+    pub(super) fn ended(kind: ConnKind) -> Self {
+        Self {
+            kind,
+            path: String::new(),
+            params: None,
+            state: Vec::new(),
+            opened: 0,
+            subscriptions: Vec::new(),
+            closing: Some((AGAIN, EVENTS_LOST.to_owned())),
+            subject: Trailing(None),
+        }
+    }
+
     /// Closes it, because its client may have seen events, or made subscriptions, that the shard has lost.
     pub(crate) fn after_loss(mut self) -> Self {
         let reason = "the shard of the actor was recovered without its last writes";
-        self.closing
-            .get_or_insert((super::delivery::AGAIN, reason.to_owned()));
+        self.closing.get_or_insert((AGAIN, reason.to_owned()));
         self
     }
 

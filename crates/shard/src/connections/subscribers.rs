@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::PendingCall;
 use crate::connections::capacity::GatewayCheck;
+use crate::connections::delivery::{AGAIN, EVENTS_LOST};
 use crate::connections::records::ConnRecord;
 use crate::connections::relays::Relays;
 
@@ -61,6 +62,8 @@ pub(crate) struct ConnectionTable {
     pub(super) due: BTreeSet<(Instant, ConnId)>,
     /// Connections whose end still needs its turn.
     pub(super) closing: Vec<ConnId>,
+    /// Closing connections whose record has not had room in a batch yet.
+    pub(super) unwritten: BTreeSet<ConnId>,
     /// Connections whose end is left to a later ownership.
     pub(super) put_off: BTreeSet<ConnId>,
     pub(super) relays: Relays,
@@ -132,6 +135,11 @@ impl ConnectionTable {
             .map(|subscriber| subscriber.actor)
     }
 
+    /// Gives back a connection from [`ConnectionTable::take_closing`].
+    pub(crate) fn end_later(&mut self, conn: ConnId) {
+        self.closing.push(conn);
+    }
+
     /// Takes the connections whose end still needs its turn. Those of actors that move stay until the move has ended.
     pub(crate) fn take_closing(&mut self, is_moving: impl Fn(ActorId) -> bool) -> Vec<ConnId> {
         let all = std::mem::take(&mut self.closing).into_iter();
@@ -167,6 +175,8 @@ pub(crate) struct Subscriber {
     pub(super) phase: Phase,
     /// Whether the close is queued, or was. Until then, a connection that a turn has ended still waits for its close.
     pub(super) has_end: bool,
+    /// Whether it is closing, and the store may lack some of its events.
+    pub(super) has_gap: bool,
     /// Whether an earlier owner has opened it, and its gateway has not asked this one for its items yet.
     pub(super) awaits_gateway: bool,
 }
@@ -228,6 +238,7 @@ impl Subscriber {
             due,
             phase: Phase::Open,
             has_end: false,
+            has_gap: false,
             awaits_gateway: false,
         }
     }
@@ -350,6 +361,7 @@ impl Subscriber {
                 .flat_map(|(name, marks)| marks.iter().map(|mark| (name.clone(), *mark)))
                 .collect(),
             closing: match &self.phase {
+                Phase::Closing(..) if self.has_gap => Some((AGAIN, EVENTS_LOST.to_owned())),
                 Phase::Closing(code, reason) => Some((*code, reason.clone())),
                 Phase::Open | Phase::Gone => None,
             },

@@ -520,7 +520,9 @@ impl Shard {
             .connections
             .take_closing(|actor| self.moves.is_under_way(actor) || self.imports.holds(actor))
         {
-            if let Err(error) = self.begin_disconnect(conn, None) {
+            if !self.connections().has_room() {
+                self.connections.end_later(conn);
+            } else if let Err(error) = self.begin_disconnect(conn, None) {
                 self.commit.unreadable(&error);
             }
         }

@@ -220,12 +220,15 @@ impl Shard {
         if self.commit.is_too_long() {
             Err(Fault::new("a batch is too long to be sent"))
         } else {
-            Ok(self.commit.cut())
+            let batch = self.commit.cut();
+            self.connections().put_unwritten();
+            Ok(batch)
         }
     }
 
-    /// The batch is proposed. Turns that waited for room in it continue.
+    /// The batch is proposed. Ends of connections and turns that waited for room in it continue.
     pub fn proposed(&mut self) {
+        self.end_closing_connections();
         self.resume();
     }
 

@@ -34,6 +34,8 @@ struct TurnResult {
     effects: Effects,
     /// Total size of the KV store after the turn, if the turn writes to it.
     kv_total: Option<u64>,
+    /// Whether it is `on_destroy`, after which the actor is deleted in the same batch.
+    is_last: bool,
 }
 
 impl TurnResult {
@@ -55,7 +57,8 @@ impl Shard {
             Running::Request { .. } => Ok(output),
             _ => check_output(output),
         };
-        let checked = output.and_then(|output| Ok((output, self.conclude(id, turn, runs_hook)?)));
+        let is_last = matches!(running, Running::Destroy { .. });
+        let checked = output.and_then(|output| Ok((output, self.conclude(id, turn, runs_hook, is_last)?)));
         let (output, left) = match checked {
             Ok(checked) => checked,
             Err(error) => {
@@ -149,7 +152,13 @@ impl Shard {
     }
 
     /// Takes state and effects of a turn that ended well, and checks them against the limits.
-    fn conclude(&mut self, id: ActorId, turn: &Arc<Turn>, runs_hook: bool) -> Result<TurnResult, Error> {
+    fn conclude(
+        &mut self,
+        id: ActorId,
+        turn: &Arc<Turn>,
+        runs_hook: bool,
+        is_last: bool,
+    ) -> Result<TurnResult, Error> {
         let is_skipped = self.can_skip_state(id) && !turn.may_change_state();
         let state = (!is_skipped).then(|| self.encode_state(id)).transpose()?;
         let is_changed = state.as_ref().is_some_and(|state| self.changed(id, state));
@@ -158,6 +167,10 @@ impl Shard {
         }
         let effects = turn.take_effects();
         let kv_total = self.check(id, turn, &effects)?;
+        if !is_last && !effects.conns.is_empty() {
+            let state = state.as_ref().map_or(0, Bytes::len);
+            self.connections().check_records(&effects.conns, state)?;
+        }
         if self.context.room.is_limited(&turn.actor.namespace) {
             let mut grown = 0;
             if let Some(state) = state.as_ref().filter(|_| is_changed) {
@@ -174,6 +187,7 @@ impl Shard {
             is_changed,
             effects,
             kv_total,
+            is_last,
         })
     }
 
@@ -265,7 +279,7 @@ impl Shard {
         output: Vec<u8>,
         noted: u64,
     ) {
-        match self.conclude(id, turn, false) {
+        match self.conclude(id, turn, false, false) {
             Ok(left) => {
                 let wrote = self.commit.turns();
                 self.commit_action(id, call, left, output);
@@ -293,6 +307,7 @@ impl Shard {
         let version = activation.version;
         let TurnResult {
             state,
+            is_last,
             effects,
             kv_total,
             ..
@@ -334,7 +349,7 @@ impl Shard {
         }
         let deliveries =
             self.connections()
-                .prepare_deliveries(id, version, &effects.events, effects.conns, true);
+                .prepare_deliveries(id, version, &effects.events, effects.conns, true, is_last);
         if let Some(deliveries) = deliveries {
             // Added before the answer, so that the events are on their way before the caller gets the answer.
             self.commit.end_with(id, Release::Deliver(deliveries));
@@ -459,7 +474,7 @@ impl Shard {
         if let Some(activation) = self.actors.get_mut(&id) {
             activation.state = state;
         }
-        let checked = result.and_then(|value| Ok((value, self.conclude(id, &turn, true)?)));
+        let checked = result.and_then(|value| Ok((value, self.conclude(id, &turn, true, false)?)));
         let noted = self
             .diagnostics
             .note_update(id, &turn, panicked, checked.as_ref().err());

@@ -77,7 +77,7 @@ impl Shard {
         }
         if let Some(deliveries) =
             self.connections()
-                .prepare_deliveries(id, version, &effects.events, Vec::new(), false)
+                .prepare_deliveries(id, version, &effects.events, Vec::new(), false, false)
         {
             self.connections().deliver(deliveries);
         }

@@ -13,6 +13,7 @@ mod guarantees;
 mod idempotency_keys;
 mod images;
 mod internal_errors;
+mod large_connections;
 mod large_states;
 mod lifecycle;
 mod limits;
