@@ -148,6 +148,24 @@ async fn pause_of_a_promotion_logs_neither_all_bytes_nor_all_actors() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn destruction_deletes_the_copy_of_an_actor_while_the_walk_waits_for_room() {
+    let home = Engine::start_in(registry(), RegionId(1));
+    for hundreds in 0..10 {
+        home.get::<Shelf>("a").fill(100 * hundreds).await.unwrap();
+    }
+    let copy = copy_of(&home, true).await;
+    promote(&copy).await;
+    copy.set_full(true);
+    sleep(5 * SECOND).await;
+    assert!(left_in_copy(&copy) > 300);
+    let id = copy.get::<Shelf>("a").resolve().await.unwrap();
+    copy.get_by_id::<Shelf>(id).destroy().await.unwrap();
+    sleep(5 * SECOND).await;
+    assert!(left_in_copy(&copy) < 20, "at most answers and the mark stay");
+    assert!(copy.records_of(id) < 5);
+}
+
+#[tokio::test(start_paused = true)]
 async fn promoted_copy_is_served_whole_while_its_records_move_and_its_owners_change() {
     let home = Engine::start_in(registry(), RegionId(1));
     // Nothing fires or leaves in the old home.

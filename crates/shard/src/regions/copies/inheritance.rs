@@ -23,7 +23,7 @@ use crate::images::imports::is_of_import;
 use crate::images::versions::above_lost;
 use crate::store::commit::Commit;
 use crate::store::keys::{self, ActorRecord, KeyHash, copied};
-use crate::store::kinds::RecordKind;
+use crate::store::kinds::{OnDestroy, RecordKind};
 use crate::store::owners::owner_of;
 use crate::store::records::Prefix;
 
@@ -182,10 +182,12 @@ impl Inheritance {
         let Some(copy) = copy.filter(|_| !RecordKind::Actor.has(key)) else {
             return Ok(None);
         };
-        Ok(self.shown(commit.store(), key, copy)?.map(|_| copied(key)))
+        let is_replaced = self.is_left_over(commit.store(), key, &copy)?
+            || self.shown(commit.store(), key, copy)?.is_some();
+        Ok(is_replaced.then(|| copied(key)))
     }
 
-    /// Moves a record out of the copy. Returns `false` if it is left there, because it is not shown.
+    /// Moves a record out of the copy. Returns `false` if it is left there, because it does not count.
     pub(crate) fn take(&self, commit: &mut Commit, key: &[u8]) -> io::Result<bool> {
         if RecordKind::Actor.has(key) {
             self.settle(commit, keys::parse_actor(key)?)?;
@@ -193,6 +195,9 @@ impl Inheritance {
         let Some(copy) = commit.store().get_own(&copied(key))? else {
             return Ok(true);
         };
+        if self.is_left_over(commit.store(), key, &copy)? {
+            return Ok(false);
+        }
         let Some(value) = self.shown(commit.store(), key, copy)? else {
             return Ok(false);
         };
@@ -259,6 +264,7 @@ impl Inheritance {
                 Some(above_lost(&copy, at)?.into())
             }
             Standing::Inherited(_) => Some(copy),
+            Standing::Gone if is_found_by_destruction(key) => Some(copy),
             Standing::Gone
                 if outlives_actor(key)
                     && namespace_in(key, &copy).is_none_or(|name| self.has(&name))
@@ -268,6 +274,14 @@ impl Inheritance {
             }
             Standing::Foreign | Standing::Gone => None,
         })
+    }
+
+    /// Whether this is the copy of a record that has ended with its actor. The destruction deletes it: the walk may wait for that room.
+    fn is_left_over(&self, store: &Provisional, key: &[u8], copy: &[u8]) -> io::Result<bool> {
+        match owner_of(key, copy).filter(|_| is_inheritable(key) && !outlives_actor(key)) {
+            Some(id) => Ok(matches!(self.standing(store, id)?, Standing::Gone)),
+            None => Ok(false),
+        }
     }
 
     fn standing(&self, store: &Provisional, id: ActorId) -> io::Result<Standing> {
@@ -301,6 +315,12 @@ impl Inheritance {
 fn is_inheritable(key: &[u8]) -> bool {
     RecordKind::of(key).is_some_and(|kind| kind.is_copied() && kind != RecordKind::EpochOffset)
         && !is_of_import(key)
+}
+
+/// Whether a destruction looks for this record after it has deleted the one that names the actor.
+fn is_found_by_destruction(key: &[u8]) -> bool {
+    RecordKind::of(key)
+        .is_some_and(|kind| kind.on_destroy() == OnDestroy::Purge || kind == RecordKind::ScheduleIndex)
 }
 
 /// Whether the records of an actor come from a copy.
