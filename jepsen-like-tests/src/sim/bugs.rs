@@ -31,7 +31,7 @@ const fn bug(name: &'static str, what: &'static str) -> Bug {
 }
 
 /// All planted bugs.
-pub const BUGS: [Bug; 99] = [
+pub const BUGS: [Bug; 100] = [
     bug(
         "stale-read",
         "reads are answered without a lease or a round of the quorum",
@@ -409,6 +409,13 @@ pub const BUGS: [Bug; 99] = [
         ..bug(
             "switch-serves-on",
             "the old home takes writes until the copy has taken over in a switch",
+        )
+    },
+    Bug {
+        faults: &[Fault::RegionCut],
+        ..bug(
+            "write-keeps-copy",
+            "a write leaves its record in the promoted copy, which is then shown and moved over it",
         )
     },
     Bug {

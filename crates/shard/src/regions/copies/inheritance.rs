@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use clinch_storage::GroupReader;
-use clinch_types::{ActorId, CallNames, WallMs, codec};
+use clinch_types::{ActorId, CallNames, WallMs, codec, planted};
 
 use super::lost::summary_of;
 use super::outliving::{namespace_in, outlives_actor};
@@ -179,7 +179,7 @@ impl Inheritance {
         {
             self.settle(commit, id)?;
         }
-        let Some(copy) = copy.filter(|_| !RecordKind::Actor.has(key)) else {
+        let Some(copy) = copy.filter(|_| !RecordKind::Actor.has(key) && !planted!("write-keeps-copy")) else {
             return Ok(None);
         };
         let is_replaced = self.is_left_over(commit.store(), key, &copy)?
@@ -202,6 +202,9 @@ impl Inheritance {
             return Ok(false);
         };
         commit.put(key.to_vec(), value);
+        if planted!("write-keeps-copy") {
+            commit.set(copied(key), None);
+        }
         Ok(true)
     }
 
