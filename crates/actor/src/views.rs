@@ -8,7 +8,7 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use ciborium::Value;
-use clinch_types::find::{Query, invalid};
+use clinch_types::find::{Page, Query, invalid};
 use clinch_types::view::{BUILDING, Definition, Select, ViewStatus};
 use clinch_types::{ActorError, Target, code, group, hosted};
 use serde::Serialize;
@@ -24,6 +24,8 @@ pub const DEFINE: &str = "@define";
 pub const LIST: &str = "@list";
 /// The one that answers a [`Select`].
 pub const SELECT: &str = "@select";
+/// The one that returns a page of a search, and the next cursor.
+pub const PROBE: &str = "@probe";
 /// Why a cluster refuses views before it has the newest layout.
 pub const OLD_LAYOUT: &str = "views need data layout 10: upgrade all nodes, and then wait for `cluster.raise-layout-after-s`, or lower it";
 
@@ -89,6 +91,7 @@ impl Views {
     /// of the SQL. A field `title=offer.title` names its column.
     ///
     /// Awaiting it returns when the view is built. It does nothing if this view exists, and fails with `view.exists` if another has its name.
+    /// A new view is refused if it has a path or a table that no actor of the type has. A path that ends with `?` may come later.
     pub fn create(&self, name: &str, search: &impl ViewSource) -> CreateView {
         let definition = search.search().and_then(|(of, query)| match self.0.target()? {
             Target::Key { namespace, .. } if namespace == of => Ok(Definition {
@@ -150,14 +153,21 @@ impl Views {
     /// Stores a definition, and does not wait for the view. Returns whether it is new.
     #[doc(hidden)]
     pub async fn define(&self, name: &str, definition: &Definition) -> Result<bool> {
-        definition.plan(name)?;
+        let required = definition.plan(name)?.required;
         // A change would wait for the running queries, and all later ones for it.
         let stored = self.list().await?.into_iter().find(|view| view.name == name);
-        if stored.is_some_and(|view| view.definition.is_some_and(|own| own.is_same(definition))) {
-            return Ok(false);
+        match stored.and_then(|view| view.definition) {
+            Some(own) if own.is_same(definition) => return Ok(false),
+            Some(_) => {}
+            None => Box::pin(required.check_spelling(|query, cursor| self.probe(query, cursor))).await?,
         }
         let is_new = Self::ask::<bool>(self.0.clone(), DEFINE, to_cbor(&(name, definition))).await?;
         is_new.ok_or_else(|| no_view("views"))
+    }
+
+    async fn probe(&self, query: Query, cursor: Option<String>) -> Result<(Page<Value>, Option<String>)> {
+        let answer = Self::ask(self.0.clone(), PROBE, to_cbor(&(query, cursor))).await?;
+        answer.ok_or_else(|| no_view("views"))
     }
 
     #[doc(hidden)]

@@ -51,8 +51,23 @@ fn views_are_created_joined_searched_and_removed_and_mistakes_are_named() {
         assert_eq!(status, 200, "{sql}: {answer}");
         answer["rows"].take()
     };
+    // A counter has no database, so none can be read. A type without actors does not tell that.
+    stdout_of(&words(
+        &gateway,
+        "views create rows counter --sql",
+        Some("SELECT a FROM t"),
+    ));
     run("actors call counter red-lamp increment [3]");
     run("actors call counter blue-lamp increment [200]");
+    let reasons = stdout_of(&words(
+        &gateway,
+        "views sql",
+        Some("SELECT error FROM _unreadable"),
+    ));
+    assert_eq!(reasons.matches("no such table").count(), 2, "{reasons}");
+    let error = failure_of(&words(&gateway, "views sql", Some("SELECT a FROM \"rows\"")), 1);
+    assert!(error.contains("2 of the actors cannot be read"), "{error}");
+    run("views rm rows");
     for _ in 0..2 {
         run("views create counts counter --fields count --index count --search key");
     }
@@ -108,22 +123,15 @@ fn views_are_created_joined_searched_and_removed_and_mistakes_are_named() {
     let unknown = json!({ "name": "counter", "index": ["count"] });
     assert_eq!(send(&nodes, 1, "PUT", "/views/other", &unknown).0, 400);
 
-    // A counter has no database, so none can be read.
-    stdout_of(&words(
-        &gateway,
-        "views create rows counter --sql",
-        Some("SELECT a FROM t"),
-    ));
-    let error = failure_of(&words(&gateway, "views sql", Some("SELECT a FROM \"rows\"")), 1);
-    assert!(error.contains("3 of the actors cannot be read"), "{error}");
-    assert_eq!(
-        rows("SELECT count(error) AS n FROM _unreadable", json!([])),
-        json!([{ "n": 3 }])
+    let misspelt = json!({ "name": "counter", "where": ["cuont>1"] });
+    let (status, answer) = send(&nodes, 1, "PUT", "/views/other", &misspelt);
+    assert!(
+        status == 400 && answer.to_string().contains("`cuont>1`"),
+        "{answer}"
     );
 
     run("views rm large");
     failure_of(&words(&gateway, "views sql", Some("SELECT * FROM large")), 1);
-    run("views rm rows");
     run("views rm counts");
     wait_until("the file has gone with its last view", || {
         files(&nodes, 1).is_empty().then_some(())

@@ -10,6 +10,8 @@ const SCHEMA: &[&str] = &["CREATE TABLE bids (cents INTEGER, proof BLOB)"];
 struct Lot {
     price: i64,
     title: String,
+    seller: Option<String>,
+    tags: Vec<String>,
 }
 
 #[clinch::actor(name = "lot", sql = SCHEMA)]
@@ -55,6 +57,35 @@ async fn a_turn_queries_without_its_own_change_and_a_view_has_the_rows_of_sql() 
     lot.destroy().await.unwrap();
     let left: Vec<i64> = views.query("SELECT cents FROM bids", ()).await.unwrap();
     assert!(left.is_empty());
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_view_is_refused_if_no_actor_has_its_path_or_table() {
+    let node = Registry::new().actor::<Lot>().start_local().await.unwrap();
+    let (cluster, views) = (node.cluster(), node.cluster().views());
+    let lots = |field: &str| cluster.find::<Lot>().fields([field]);
+    views.create("early", &lots("prise")).await.unwrap();
+    cluster.get::<Lot>("lamp").describe("old".into()).await.unwrap();
+    views.create("early", &lots("prise")).await.unwrap();
+    for (wrong, said) in [
+        (lots("prise"), "`prise`"),
+        (lots("price.cents"), "`price.cents`"),
+        (lots("price").eq("titel", "old"), "with `?`"),
+        (
+            lots("price").sql("SELECT cents FROM bdis", ()),
+            "no such table: bdis",
+        ),
+    ] {
+        let error = views.create("wrong", &wrong).await.unwrap_err();
+        assert!(error.message().contains(said), "{error}");
+    }
+    let later = cluster
+        .find::<Lot>()
+        .fields(["note?", "seller.name", "names=tags.*.name"]);
+    views.create("later", &later).await.unwrap();
+    let notes: Vec<Option<String>> = views.query("SELECT note FROM later", ()).await.unwrap();
+    assert_eq!(notes, [None]);
     node.stop().await;
 }
 

@@ -30,7 +30,7 @@ impl Filter {
             .iter()
             .cloned()
             .zip(paths)
-            .filter(|_| !query.count)
+            .filter(|_| !query.count || query.probe)
             .collect();
         if query.sql.is_some() {
             clinch_actor::database::check_sql(query)?;
@@ -66,13 +66,21 @@ impl Filter {
 
     /// Raises the fit of each term that no earlier state could be compared with.
     pub(super) fn note_fits(&self, state: Item<'_>, fits: &mut Vec<Fit>) -> Result<(), Malformed> {
-        fits.resize(self.conditions.len() + self.fields.len(), Fit::NoPath);
+        let least = if self.query.probe {
+            Fit::Unknown
+        } else {
+            Fit::NoPath
+        };
+        fits.resize(self.conditions.len() + self.fields.len(), least);
         let conditions = self
             .conditions
             .iter()
             .map(|condition| (&condition.path, Some(condition)));
         let terms = conditions.chain(self.fields.iter().map(|(_, path)| (path, None)));
         for ((path, condition), fit) in terms.zip(fits).filter(|(_, fit)| **fit != Fit::Comparable) {
+            if *fit == Fit::Unknown && lacks(state, &path.0)? {
+                *fit = Fit::NoPath;
+            }
             any(state, &path.0, &mut |item| {
                 let Some(stored) = item.map(|item| item.shape()).transpose()? else {
                     return Ok(false);
@@ -170,6 +178,20 @@ fn any<'a>(
         _ => {}
     }
     test(None)
+}
+
+/// Whether the path ends early in a value that is neither null nor empty.
+fn lacks(item: Item<'_>, path: &[Segment]) -> Result<bool, Malformed> {
+    let is_empty = match item.shape()? {
+        Shape::List(mut items) | Shape::Map(mut items) => items.pop()?.is_none(),
+        other => matches!(other, Shape::Null),
+    };
+    if is_empty || path.is_empty() {
+        return Ok(false);
+    }
+    any(item, &path[..1], &mut |next| {
+        next.map_or(Ok(true), |next| lacks(next, &path[1..]))
+    })
 }
 
 fn holds(condition: &Condition, stored: &Shape<'_>) -> bool {

@@ -5,7 +5,7 @@ use std::str::FromStr;
 /// Most segments of a path.
 const SEGMENTS_MAX: usize = 32;
 /// The characters of operators. They end a path.
-const SIGNS: [char; 5] = ['=', '!', '<', '>', '~'];
+pub(super) const SIGNS: [char; 5] = ['=', '!', '<', '>', '~'];
 /// Longer ones come first.
 const OPERATORS: [(&str, Operator); 8] = [
     ("==", Operator::Equal),
@@ -32,7 +32,7 @@ pub enum Segment {
 pub struct Path(pub Vec<Segment>);
 
 /// Splits before the first of these characters that follows no backslash.
-fn split_before<'a>(text: &'a str, ends: &[char]) -> (&'a str, &'a str) {
+pub(super) fn split_before<'a>(text: &'a str, ends: &[char]) -> (&'a str, &'a str) {
     let mut chars = text.char_indices();
     while let Some((at, c)) = chars.next() {
         if c == '\\' {

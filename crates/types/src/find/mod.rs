@@ -4,6 +4,7 @@
 //! Not here: reading and comparing states (`clinch-shard`), the walk over the shards (`clinch-client`).
 
 mod condition;
+mod spelling;
 pub(crate) mod sql;
 
 use std::collections::BTreeMap;
@@ -51,6 +52,9 @@ pub struct Query {
     pub workflows: Option<RunFilter>,
     /// Whether the matches are only counted.
     pub count: bool,
+    /// Whether it asks for [`Page::fits`]: they may be [`Fit::Unknown`], a count has those of the fields too, and a page is one step.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub probe: bool,
     /// Most actors in a page.
     pub limit: Option<u32>,
 }
@@ -92,7 +96,7 @@ impl Query {
                 "`{term}` compares values of different types in each searched actor: write numbers as \
                  1000 or 0.5, without quotes, and dates as they are stored"
             )),
-            Fit::Comparable => None,
+            Fit::Unknown | Fit::Comparable => None,
         })
     }
 
@@ -191,6 +195,8 @@ pub struct Page<V> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fit {
+    /// Each actor has a null, an empty list or an empty map on the way. Only a [`Query::probe`] tells this from the next.
+    Unknown,
     /// No actor has the path.
     NoPath,
     /// No value there can be compared with that of the condition.
@@ -201,7 +207,7 @@ pub enum Fit {
 
 /// Keeps the better fit for each term.
 pub fn merge_fits(all: &mut Vec<Fit>, more: &[Fit]) {
-    all.resize(all.len().max(more.len()), Fit::NoPath);
+    all.resize(all.len().max(more.len()), Fit::Unknown);
     all.iter_mut()
         .zip(more)
         .for_each(|(best, fit)| *best = (*best).max(*fit));

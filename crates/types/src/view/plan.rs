@@ -54,6 +54,8 @@ pub struct Plan {
     pub view: String,
     /// That of its feed.
     pub query: Query,
+    /// What some actor must have when it is created.
+    pub required: Query,
     /// One for each field of the query, and then those of its SQL.
     pub columns: Vec<String>,
     /// The columns of each index, before `place`.
@@ -83,7 +85,7 @@ fn column_of(field: &str) -> (String, &str) {
     match field.trim().split_once('=') {
         Some((column, path)) if is_name(column.trim()) => (column.trim().to_owned(), path),
         _ if field.trim() == "." => ("state".to_owned(), field),
-        _ => (field.trim().trim_start_matches('.').replace('.', "_"), field),
+        _ => (field.trim().trim_matches(['.', '?']).replace('.', "_"), field),
     }
 }
 
@@ -131,7 +133,7 @@ impl Definition {
         }
         let (mut columns, paths): (Vec<String>, Vec<&str>) =
             self.fields.iter().map(|field| column_of(field)).unzip();
-        let query = Query {
+        let mut query = Query {
             name: Some(self.name.clone()),
             key_prefix: self.key_prefix.clone(),
             conditions: self.conditions.clone(),
@@ -141,6 +143,7 @@ impl Definition {
             is_repeatable: true,
             ..Query::default()
         };
+        let required = query.take_marks();
         query.parse()?;
         if let Some(statement) = &self.sql {
             columns.extend(columns_of(statement)?);
@@ -149,6 +152,7 @@ impl Definition {
         Ok(Plan {
             view: view.to_owned(),
             query,
+            required,
             columns,
             indexes: self.indexes.clone(),
             search: self.search.clone(),

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::duration;
 use crate::exit::{Failure, Outcome};
 use crate::find::actors::arguments;
-use crate::find::{text_of, warn_of_mistakes};
+use crate::find::{text_of, warn_of_values};
 use crate::remote::Common;
 use crate::terminal::{grouped, say, table};
 use crate::typed::Ask as _;
@@ -173,7 +173,7 @@ async fn create(args: &Create) -> Outcome {
         .plan(view)
         .map_err(|error| Failure::usage(error.message))?;
     let (client, body) = (of.common.remote.client()?, json!(definition));
-    if warn_of_mistakes(&client, &of.namespace, plan.query).await? == 0 {
+    if warn_of_values(&client, &of.namespace, &plan.query).await? == 0 {
         say(&format!(
             "warning: the namespace has no actor of the type {:?} yet: check its spelling",
             args.name

@@ -104,17 +104,22 @@ impl Pages {
 impl Follow {
     pub(super) async fn run(&self, search: &Search, mut query: Query) -> Outcome {
         (query.limit, query.is_repeatable) = (None, true);
+        let required = query.take_marks();
         if let Some(table) = &self.into {
             #[cfg(feature = "postgres")]
-            return Box::pin(super::postgres::run(search, query, table, self.restart)).await;
+            return Box::pin(super::postgres::run(search, query, required, table, self.restart)).await;
             #[cfg(not(feature = "postgres"))]
             return Err(Failure::usage(format!(
                 "this program cannot write the table {table:?}: build it with the feature `postgres` of the crate clinch"
             )));
         }
         let (mut pages, mut cursor) = (Pages::new(search, &query)?, self.cursor.clone());
-        if cursor.is_none() {
-            search.check_feed(&query).await?;
+        if let (None, Some(name)) = (&cursor, &query.name) {
+            search.check_type(name).await?;
+            // These lines replace no table, and a feed begins while a shard is away.
+            if let Err(Failure { error, .. }) = search.check_feed(&required).await {
+                say(&visible(&format!("warning: {error}")));
+            }
         }
         loop {
             let page = pages.after(cursor.as_deref(), true).await?;

@@ -128,22 +128,17 @@ fn warn(query: &Query, fits: &[Fit]) {
     }
 }
 
-/// Searches the first actors for a feed, and returns their number. Actors may get a path or a table later, so its lack is no error.
-pub(crate) async fn warn_of_mistakes(client: &HttpClient, namespace: &str, mut query: Query) -> Outcome<u64> {
-    query.limit = Some(limits::LIST_MAX);
-    let mut pages = FoundPages::new(client, namespace, json!(query));
-    let (mut fits, mut searched, mut reason) = (Vec::new(), 0, None);
-    while searched < u64::from(limits::LIST_MAX)
-        && let Some(mut page) = pages.page().await?
-    {
-        clinch_types::find::merge_fits(&mut fits, &page.fits);
-        searched += page.searched;
-        reason = reason.or(page.unreadable.pop().and_then(|actor| actor.error));
-    }
-    warn(&query, &fits);
-    if let Some(reason) = reason {
-        say(&visible(&format!("warning: an actor cannot be read: {reason}")));
-    }
+/// Warns of values that may be mistyped, by the first actors, and returns their number. Paths are for [`Query::check_spelling`].
+pub(crate) async fn warn_of_values(client: &HttpClient, namespace: &str, query: &Query) -> Outcome<u64> {
+    let body = json!({ "name": query.name, "where": query.conditions, "count": true });
+    let page = FoundPages::new(client, namespace, body).page().await?;
+    let Page {
+        mut fits, searched, ..
+    } = page.unwrap_or_default();
+    fits.iter_mut()
+        .filter(|fit| **fit == Fit::NoPath)
+        .for_each(|fit| *fit = Fit::Unknown);
+    warn(query, &fits);
     Ok(searched)
 }
 
@@ -290,15 +285,17 @@ impl Search {
         Ok(())
     }
 
-    /// Names what may be misspelt in a query, before its feed begins.
-    async fn check_feed(&self, query: &Query) -> Outcome {
-        if let Some(name) = &query.name {
-            self.check_type(name).await?;
-        }
-        let client = self.remote.client()?;
-        // Unlike a search, a feed begins while a shard is away.
-        let _searched = warn_of_mistakes(&client, &self.namespace, query.clone()).await;
-        Ok(())
+    /// Refuses a query with a path or a table that no actor has. `required` is from [`Query::take_marks`].
+    async fn check_feed(&self, required: &Query) -> Outcome {
+        let client = &self.remote.client()?;
+        let page_of = |query: Query, cursor: Option<String>| async move {
+            let mut pages = FoundPages::new(client, &self.namespace, json!(query));
+            pages.cursor = Some(cursor.unwrap_or_default());
+            let page = pages.page().await?.unwrap_or_default();
+            Ok::<_, Failure>((page, pages.cursor))
+        };
+        Box::pin(required.clone().check_spelling(page_of)).await?;
+        warn_of_values(client, &self.namespace, required).await.map(drop)
     }
 
     /// Tells a misspelt type from one without actors.

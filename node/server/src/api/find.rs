@@ -56,7 +56,8 @@ async fn gather(node: &NodeBackend, request: &RouteRequest) -> Result<FoundPage,
         page.count += step.page.count;
         page.searched += step.page.searched;
         (cursor, bytes) = (step.next, bytes + step.bytes);
-        if cursor.is_none() || page.listed() >= limit || bytes >= BYTES_MAX || Instant::now() >= until {
+        let is_full = page.listed() >= limit || bytes >= BYTES_MAX;
+        if cursor.is_none() || query.probe || is_full || Instant::now() >= until {
             let cursor = cursor.map(|cursor| cursor.to_string());
             return Ok(FoundPage { page, cursor });
         }

@@ -102,12 +102,11 @@ async function refuses(t) {
 	await untilHas(sink, { a: { count: 1 } });
 	await sink.kill();
 	await fails({ query: ["countre", "--namespace", "shop"] }, /^1 [^]*countre/);
-	const misspelt = new Sink(t, { ...options, table: "copies.misspelt", query: [...options.query, "--where", "cuont=1"] });
-	await until("a warning of the path", () => misspelt.said.includes("cuont=1"));
-	await misspelt.kill();
-	const tableless = new Sink(t, { ...options, table: "copies.tableless", query: [...options.query, "--sql", "SELECT 1 FROM t"] });
-	await until("a warning of the table", () => tableless.said.includes("no such table: t"));
-	await tableless.kill();
+	await fails({ query: [...options.query, "--where", "cuont=1"] }, /left as it is[^]*`cuont=1`[^]*`\?`/);
+	await fails({ query: [...options.query, "--sql", "SELECT 1 FROM t"] }, /left as it is[^]*no such table: t/);
+	const early = new Sink(t, { ...options, table: "copies.early", query: [...options.query, "--where", "note?=null"] });
+	await untilHas(early, { a: { count: 1 } });
+	await early.kill();
 	await fails({ query: counts }, /^1 [^]*copies\.counts[^]*--restart/);
 	await untilHas(sink, { a: { count: 1 } });
 	const restarted = new Sink(t, { ...options, query: [...counts, "--restart"] });

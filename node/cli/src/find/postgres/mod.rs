@@ -55,6 +55,8 @@ fn failed(text: impl Into<String>) -> Stop {
 struct Sink<'a> {
     search: &'a Search,
     query: Query,
+    /// What some actor must have before the query gets a table.
+    required: Query,
     pages: Pages,
     /// Whether the stored cursor must still be replaced.
     restart: bool,
@@ -66,12 +68,19 @@ struct Sink<'a> {
     delay: String,
 }
 
-pub(super) async fn run(search: &Search, query: Query, into: &str, restart: bool) -> Outcome {
+pub(super) async fn run(
+    search: &Search,
+    query: Query,
+    required: Query,
+    into: &str,
+    restart: bool,
+) -> Outcome {
     let (name, address) = (table::name_in(into)?, Address::of_this_process()?);
     let mut sink = Sink {
         search,
         pages: Pages::new(search, &query)?,
         query,
+        required,
         restart,
         has_connected: false,
         has_table: false,
@@ -110,7 +119,9 @@ impl Sink<'_> {
 
     /// Goes on from the stored cursor, until another sink has been faster.
     async fn write_pages(&mut self, table: &Table) -> Result<(), Stop> {
-        let mut expected = match table.cursor().await? {
+        let stored = table.cursor().await?;
+        let is_new = !matches!(stored, Some((_, true)));
+        let mut expected = match stored {
             None => None,
             Some((_, false)) if self.has_table => {
                 let text = "a command with another query has taken it over: give each query its own table with --into";
@@ -122,9 +133,15 @@ impl Sink<'_> {
                 Some(cursor)
             }
         };
-        // A misspelt type must not empty the table.
-        if !self.has_table {
-            self.search.check_feed(&self.query).await.map_err(Stop::Failed)?;
+        // A misspelt type or path must not empty the table.
+        if let Some(name) = self.query.name.as_ref().filter(|_| !self.has_table) {
+            self.search.check_type(name).await.map_err(Stop::Failed)?;
+            if is_new {
+                self.search
+                    .check_feed(&self.required)
+                    .await
+                    .map_err(Stop::Failed)?;
+            }
         }
         let mut waits = false;
         loop {

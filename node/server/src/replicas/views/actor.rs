@@ -7,11 +7,11 @@ use std::sync::{Arc, Weak};
 
 use ciborium::Value;
 use clinch_actor::stored::to_cbor;
-use clinch_actor::views::{DEFINE, LIST, OLD_LAYOUT, SELECT, unpack};
+use clinch_actor::views::{DEFINE, LIST, OLD_LAYOUT, PROBE, SELECT, unpack};
 use clinch_actor::{Actor, Any, Args, Ctx, Error, RawHandle, Result, Spec, reply};
-use clinch_types::find::invalid;
+use clinch_types::find::{Query, invalid};
 use clinch_types::view::{Definition, Select};
-use clinch_types::{code, group};
+use clinch_types::{CallError, code, group};
 use serde::{Deserialize, Serialize};
 
 use super::{Definitions, NodeViews};
@@ -33,6 +33,15 @@ fn node_of(c: &Ctx<Catalogue>) -> Result<Arc<NodeViews>> {
 
 fn answer(message: &impl Serialize) -> Result<Vec<u8>> {
     reply(&Any(Value::Bytes(to_cbor(message))))
+}
+
+/// One step of a search, so that a change of the definitions waits for no more.
+async fn probe(c: Ctx<Catalogue>, mut args: Args) -> Result<Vec<u8>> {
+    let (query, cursor): (Query, Option<String>) = unpack(args.take("request")?)?;
+    let (node, cursor) = (node_of(&c)?, cursor.and_then(|text| text.parse().ok()));
+    let step = Box::pin(node.parts.router.find_step(c.namespace(), &query, cursor)).await;
+    let step = step.map_err(CallError::into_actor_error)?;
+    answer(&(step.page, step.next.map(|next| next.to_string())))
 }
 
 impl Catalogue {
@@ -110,6 +119,8 @@ impl Actor for Catalogue {
             .shared(READ, |this, _, _| Box::pin(async move { answer(&this.views) }))
             .internal()
             .shared(LIST, |this, c, _| Box::pin(async move { this.list(&c) }))
+            .internal()
+            .shared(PROBE, |_, c, args| Box::pin(probe(c, args)))
             .internal()
             .shared(SELECT, |this, c, args| Box::pin(this.select(c, args)))
             .internal()

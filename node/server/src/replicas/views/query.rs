@@ -30,6 +30,8 @@ pub(super) struct Query<'a> {
     definitions: &'a Definitions,
     select: Select,
     /// The views that it reads.
+    named: Vec<String>,
+    /// Those for which it waits. `_unreadable` has rows of all.
     views: Vec<String>,
     ticket: u64,
     arrived: Instant,
@@ -42,11 +44,17 @@ impl<'a> Query<'a> {
         definitions: &'a Definitions,
         select: Select,
     ) -> Result<Self, ActorError> {
+        let named = select.reads(definitions.keys())?;
+        let views = match select.reads(["_unreadable".to_owned()].iter())?.is_empty() {
+            true => named.clone(),
+            false => definitions.keys().cloned().collect(),
+        };
         Ok(Self {
             node,
             keeper,
             definitions,
-            views: select.reads(definitions.keys())?,
+            named,
+            views,
             select,
             ticket: node.ticket(),
             arrived: Instant::now(),
@@ -143,7 +151,7 @@ impl<'a> Query<'a> {
                 ActorError::new(group::GUARD, code::OVERLOADED, text)
             })?;
             let (same, until) = (file.clone(), Instant::now() + RUN_MAX);
-            let (select, views) = (self.select.clone(), self.views.clone());
+            let (select, views) = (self.select.clone(), self.named.clone());
             let selected = self.node.on_thread(move || {
                 let _permit = permit;
                 same.select(&select, &views, move || Instant::now() >= until)
