@@ -24,7 +24,7 @@ use crate::{BackupSetting, Import, InspectorSecret, Layouts, Split};
 pub const DEFAULT_NAMESPACE: &str = "default";
 
 /// The state that all nodes of a cluster agree on. Its bytes are those of [`ClusterState::encode`].
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterState {
     /// The cluster's id.
     pub cluster: ClusterId,
@@ -202,33 +202,9 @@ impl ClusterState {
     pub(crate) fn empty(cluster: ClusterId, region: RegionId, settings: Settings) -> Self {
         Self {
             cluster,
-            name: String::new(),
             region,
-            version: 0,
             settings,
-            nodes: BTreeMap::new(),
-            slots: Vec::new(),
-            shards: BTreeMap::new(),
-            namespaces: BTreeMap::new(),
-            regions: Regions::default(),
-            copies: Copies::default(),
-            access: Access::default(),
-            restore: None,
-            layouts: Layouts::default(),
-            barred: BTreeSet::new(),
-            split: None,
-            split_offs: BTreeSet::new(),
-            keeps_shard_count: false,
-            runners_since: None,
-            inspector_secret: None,
-            scoped_secret: None,
-            namespace_limits: BTreeMap::new(),
-            imports: BTreeMap::new(),
-            copies_after_import: BTreeMap::new(),
-            switches: BTreeMap::new(),
-            last_backup: None,
-            backup_setting: None,
-            backup_failure: None,
+            ..Self::default()
         }
     }
 

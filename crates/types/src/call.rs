@@ -449,6 +449,14 @@ pub struct CallMeta {
     pub created: bool,
 }
 
+impl CallMeta {
+    /// The reply with this output.
+    #[doc(hidden)]
+    pub fn with_output(self, output: Vec<u8>) -> CallReply {
+        CallReply { meta: self, output }
+    }
+}
+
 /// The answer to a call that succeeded.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct CallReply {

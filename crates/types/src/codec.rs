@@ -55,9 +55,7 @@ pub fn encode<T: Encode>(value: &T) -> Result<Vec<u8>, CodecError> {
     if let Some(len) = encode_into_slice(value, &mut short[1..]) {
         return Ok(short[..=len].to_vec());
     }
-    let len = encoded_len(value).map_err(|e| CodecError::Malformed {
-        reason: e.to_string(),
-    })?;
+    let len = encoded_len(value).map_err(malformed)?;
     let mut out = Vec::with_capacity(1 + len);
     out.push(FORMAT);
     encode_into(value, &mut out)?;
@@ -81,9 +79,7 @@ pub(crate) fn encode_into_slice<T: Encode>(value: &T, out: &mut [u8]) -> Option<
 /// # Errors
 /// Only when the value is larger than [`FRAME_MAX`]. `out` may then end with a part of it.
 pub fn encode_into<T: Encode>(value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
-    bincode::encode_into_std_write(value, out, CONFIG).map_err(|e| CodecError::Malformed {
-        reason: e.to_string(),
-    })?;
+    bincode::encode_into_std_write(value, out, CONFIG).map_err(malformed)?;
     Ok(())
 }
 
@@ -109,15 +105,8 @@ pub fn decode_body<T: Decode<()>>(body: &[u8]) -> Result<T, CodecError> {
             reason: format!("{} bytes, at most {FRAME_MAX} are allowed", body.len()),
         });
     }
-    let (value, read) = bincode::decode_from_slice(body, CONFIG).map_err(|e| CodecError::Malformed {
-        reason: e.to_string(),
-    })?;
-    if read < body.len() {
-        return Err(CodecError::Trailing {
-            extra: body.len() - read,
-        });
-    }
-    Ok(value)
+    let (value, read) = bincode::decode_from_slice(body, CONFIG).map_err(malformed)?;
+    check_end(body, read).map(|()| value)
 }
 
 /// Encodes a value of an external type through serde, without a format byte.
@@ -125,9 +114,7 @@ pub fn decode_body<T: Decode<()>>(body: &[u8]) -> Result<T, CodecError> {
 /// # Errors
 /// Only when the value is larger than [`FRAME_MAX`].
 pub fn encode_serde<T: serde::Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
-    bincode::serde::encode_to_vec(value, CONFIG).map_err(|e| CodecError::Malformed {
-        reason: e.to_string(),
-    })
+    bincode::serde::encode_to_vec(value, CONFIG).map_err(malformed)
 }
 
 /// Decodes what [`encode_serde`] wrote.
@@ -135,16 +122,20 @@ pub fn encode_serde<T: serde::Serialize>(value: &T) -> Result<Vec<u8>, CodecErro
 /// # Errors
 /// See [`CodecError`].
 pub fn decode_serde<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, CodecError> {
-    let (value, read) =
-        bincode::serde::decode_from_slice(body, CONFIG).map_err(|e| CodecError::Malformed {
-            reason: e.to_string(),
-        })?;
-    if read < body.len() {
-        return Err(CodecError::Trailing {
-            extra: body.len() - read,
-        });
+    let (value, read) = bincode::serde::decode_from_slice(body, CONFIG).map_err(malformed)?;
+    check_end(body, read).map(|()| value)
+}
+
+fn malformed(error: impl std::fmt::Display) -> CodecError {
+    let reason = error.to_string();
+    CodecError::Malformed { reason }
+}
+
+fn check_end(body: &[u8], read: usize) -> Result<(), CodecError> {
+    match body.len().saturating_sub(read) {
+        0 => Ok(()),
+        extra => Err(CodecError::Trailing { extra }),
     }
-    Ok(value)
 }
 
 #[cfg(test)]

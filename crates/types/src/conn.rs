@@ -5,11 +5,7 @@
 //! with [`CallOp::Poll`](crate::CallOp::Poll): the items of committed turns, each with the actor's version. The owner
 //! keeps them until the gateway has confirmed them.
 
-use std::fmt;
-use std::str::FromStr;
-
 use bincode::{Decode, Encode};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{ActorError, Epoch, limits};
 
@@ -25,41 +21,12 @@ impl ConnId {
     }
 }
 
-impl fmt::Display for ConnId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", self.0)
-    }
-}
-
 /// The text is not a connection id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a connection id is 32 hexadecimal digits")]
 pub struct ConnIdError;
 
-impl FromStr for ConnId {
-    type Err = ConnIdError;
-
-    fn from_str(text: &str) -> Result<Self, ConnIdError> {
-        if text.len() != 32 || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
-            return Err(ConnIdError);
-        }
-        u128::from_str_radix(text, 16).map(Self).map_err(|_| ConnIdError)
-    }
-}
-
-impl Serialize for ConnId {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for ConnId {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer)?
-            .parse()
-            .map_err(serde::de::Error::custom)
-    }
-}
+crate::hex_id!(ConnId, ConnIdError);
 
 /// The kind of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]

@@ -7,7 +7,7 @@ use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 macro_rules! id {
-    ($(#[$doc:meta])* $name:ident($inner:ty), $prefix:literal) => {
+    ($(#[$doc:meta])* $name:ident($inner:ty), $format:literal) => {
         $(#[$doc])*
         #[derive(
             Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Encode, Decode, Serialize, Deserialize,
@@ -17,7 +17,7 @@ macro_rules! id {
 
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, concat!($prefix, "{}"), self.0)
+                write!(f, $format, self.0)
             }
         }
     };
@@ -25,32 +25,32 @@ macro_rules! id {
 
 id!(
     /// Identifies a node permanently. Never reused, not even after the node has left.
-    NodeId(u64), ""
+    NodeId(u64), "{}"
 );
 id!(
     /// The number of a node's start. Grows at each start.
-    Incarnation(u64), ""
+    Incarnation(u64), "{}"
 );
 id!(
     /// A fixed group of slots with one Raft group.
-    ShardId(u32), ""
+    ShardId(u32), "{}"
 );
 id!(
     /// One of the 1,024 fixed hash buckets of keys. Slots are grouped into shards.
-    Slot(u16), ""
+    Slot(u16), "{}"
 );
 id!(
     /// The ownership number of a shard: the Raft term of its leader. It grows at each change of owner. Writes of an
     /// older epoch are refused.
-    Epoch(u64), ""
+    Epoch(u64), "{}"
 );
 id!(
     /// A set of nodes close to each other that hold a shard's replicas. A cluster with one region only has region `0`.
-    RegionId(u16), ""
+    RegionId(u16), "{}"
 );
 id!(
     /// The number of committed turns of an actor. Grows by one with each committed turn.
-    Version(u64), ""
+    Version(u64), "{}"
 );
 
 impl ShardId {
@@ -71,29 +71,15 @@ impl Slot {
     pub const COUNT: u16 = 1024;
 }
 
-/// Identifies a cluster. Drawn when the cluster is created. Prevents nodes of different clusters from connecting.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Encode, Decode, Serialize, Deserialize,
-)]
-pub struct ClusterId(pub u128);
+id!(
+    /// Identifies a cluster. Drawn when the cluster is created. Prevents nodes of different clusters from connecting.
+    ClusterId(u128), "{:032x}"
+);
 
-impl fmt::Display for ClusterId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", self.0)
-    }
-}
-
-/// Identifies a source of requests (a client, a gateway) during one run of its process. Drawn at random.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Encode, Decode, Serialize, Deserialize,
-)]
-pub struct SessionId(pub u128);
-
-impl fmt::Display for SessionId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", self.0)
-    }
-}
+id!(
+    /// Identifies a source of requests (a client, a gateway) during one run of its process. Drawn at random.
+    SessionId(u128), "{:032x}"
+);
 
 /// Identifies one request. A retry has the same id, so the request takes effect at most once.
 #[derive(
@@ -197,18 +183,7 @@ impl FromStr for ActorId {
     }
 }
 
-impl Serialize for ActorId {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for ActorId {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        text.parse().map_err(serde::de::Error::custom)
-    }
-}
+crate::serde_as_text!(ActorId);
 
 #[cfg(test)]
 mod tests {

@@ -15,6 +15,7 @@ pub mod find;
 mod homes;
 pub mod hosted;
 mod http_status;
+mod id_text;
 mod ids;
 mod info;
 mod key;

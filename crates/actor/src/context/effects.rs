@@ -5,12 +5,9 @@
 //! Not here: applying effects and encoding them for the log (`clinch-shard`).
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::str::FromStr;
 
 use bytes::Bytes;
 use clinch_types::{CallOp, ConnId, RegionId, RequestId, Target, WallMs};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::database::PagesOut;
 use crate::{MissedTick, QueueOp, Timing};
@@ -23,43 +20,12 @@ pub const EFFECTS_MAX: usize = 4 << 20;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ScheduleId(pub u128);
 
-impl fmt::Display for ScheduleId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", self.0)
-    }
-}
-
 /// The text is not a schedule id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a schedule id is 32 hexadecimal digits")]
 pub struct ScheduleIdError;
 
-impl FromStr for ScheduleId {
-    type Err = ScheduleIdError;
-
-    fn from_str(text: &str) -> Result<Self, ScheduleIdError> {
-        if text.len() != 32 || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
-            return Err(ScheduleIdError);
-        }
-        u128::from_str_radix(text, 16)
-            .map(Self)
-            .map_err(|_| ScheduleIdError)
-    }
-}
-
-impl Serialize for ScheduleId {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for ScheduleId {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer)?
-            .parse()
-            .map_err(serde::de::Error::custom)
-    }
-}
+clinch_types::hex_id!(ScheduleId, ScheduleIdError);
 
 /// An action to run later on the same actor.
 #[derive(Debug, Clone, PartialEq, Eq)]

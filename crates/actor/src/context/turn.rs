@@ -5,7 +5,7 @@
 //! Not here: running and committing turns (`clinch-shard`).
 
 use std::any::{Any, TypeId};
-use std::ops::Bound;
+use std::ops::{Bound, Deref};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -229,30 +229,8 @@ pub struct TurnInit {
 
 /// The data of one turn. The node creates it and passes it to user code inside a context.
 pub struct Turn {
-    /// The actor.
-    pub actor: Arc<ActorMeta>,
-    /// The name of the action or hook.
-    pub what: &'static str,
-    /// When the turn started.
-    pub began: Instant,
-    /// The request id of the call.
-    pub request: RequestId,
-    /// The actors that wait for this turn, outermost first, without this actor.
-    pub chain: Vec<ActorId>,
-    /// Why the turn runs.
-    pub origin: Origin,
-    /// How the turn runs.
-    pub kind: ActionKind,
-    /// The turn's deadline.
-    pub deadline: Option<Instant>,
-    /// The input as CBOR, in the turn that creates the actor.
-    pub input: Option<Bytes>,
-    /// The node.
-    pub host: Arc<dyn Host>,
-    /// The activation.
-    pub life: Arc<Life>,
-    /// Details of the firing, for a turn that a schedule started.
-    pub fire: Option<FireInfo>,
+    /// What it has started with. These fields can be read as its own.
+    pub init: TurnInit,
     /// Wall time at the start of the turn.
     pub now: WallMs,
     /// Where the turn is in a trace.
@@ -264,6 +242,14 @@ pub struct Turn {
     /// The SQL of the turn, while it may use any.
     #[cfg(feature = "sql")]
     pub(crate) sql: Mutex<Option<Box<crate::database::Session>>>,
+}
+
+impl Deref for Turn {
+    type Target = TurnInit;
+
+    fn deref(&self) -> &TurnInit {
+        &self.init
+    }
 }
 
 #[derive(Default)]
@@ -342,41 +328,14 @@ impl Effect {
 impl Turn {
     /// Starts a turn now.
     pub fn new(init: TurnInit) -> Arc<Self> {
-        let TurnInit {
-            actor,
-            what,
-            began,
-            request,
-            chain,
-            origin,
-            kind,
-            deadline,
-            input,
-            host,
-            life,
-            fire,
-        } = init;
-        let now = host.now();
-        let ledger = Mutex::default();
         Arc::new(Self {
-            actor,
-            what,
-            began,
-            request,
-            chain,
-            origin,
-            kind,
-            deadline,
-            input,
-            host,
-            life,
-            fire,
-            now,
+            now: init.host.now(),
+            init,
             spans: TurnSpans::default(),
             visit: OnceLock::new(),
             payload: OnceLock::new(),
             arguments: AtomicUsize::new(0),
-            ledger,
+            ledger: Mutex::default(),
             #[cfg(feature = "sql")]
             sql: Mutex::default(),
         })

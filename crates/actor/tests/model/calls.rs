@@ -256,7 +256,7 @@ async fn an_endless_chain_of_calls_is_cut() {
     for (len, fits) in [(limits::CHAIN_MAX - 1, true), (limits::CHAIN_MAX, false)] {
         let turn = node.turn(ActionKind::Exclusive, Origin::Call, None);
         let mut turn = Arc::into_inner(turn).unwrap();
-        turn.chain = chain(len as u128);
+        turn.init.chain = chain(len as u128);
         *node.answer.lock() = Ok(vec![1]);
         let result = Ctx::<Clock>::new(Arc::new(turn)).get::<Clock>("b").fire(1).await;
         assert_eq!(result.is_ok(), fits, "{result:?}");

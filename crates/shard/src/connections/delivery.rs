@@ -4,7 +4,6 @@
 //! acknowledges them.
 //! Not here: which connections get an item (`connections`).
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use clinch_actor::Durability;
@@ -159,12 +158,7 @@ impl Connections<'_> {
             && let Some(subscriber) = self.table.subscribers.get_mut(&conn)
         {
             subscriber.waiting.clear();
-            let (code, reason) = (AGAIN, EVENTS_LOST.to_owned());
-            subscriber.push(
-                u64::MAX,
-                self.table.places.draw(),
-                Arc::new(ConnItem::Close { code, reason }),
-            );
+            subscriber.push_close(self.table.places.draw(), AGAIN, EVENTS_LOST.to_owned());
             self.commit.end(actor);
         }
         let Some(subscriber) = self.table.subscribers.get_mut(&conn) else {

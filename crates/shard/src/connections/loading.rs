@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clinch_actor::Audience;
-use clinch_types::{ActorId, ConnItem, codec, planted};
+use clinch_types::{ActorId, codec, planted};
 use tokio::time::Instant;
 
 use super::TOO_SLOW;
@@ -85,11 +85,7 @@ impl Connections<'_> {
                 } else {
                     Phase::Closing(code, reason.clone())
                 };
-                subscriber.push(
-                    u64::MAX,
-                    self.table.places.draw(),
-                    Arc::new(ConnItem::Close { code, reason }),
-                );
+                subscriber.push_close(self.table.places.draw(), code, reason);
             }
         }
         Ok(())

@@ -321,12 +321,7 @@ impl Connections<'_> {
             tracing::info!(%conn, actor = %subscriber.actor, bytes = subscriber.bytes, "a connection reads too slowly and is ended");
             subscriber.waiting.clear();
             subscriber.bytes = 0;
-            let (code, reason) = (TOO_SLOW, reason.to_owned());
-            subscriber.push(
-                u64::MAX,
-                self.table.places.draw(),
-                Arc::new(ConnItem::Close { code, reason }),
-            );
+            subscriber.push_close(self.table.places.draw(), TOO_SLOW, reason.to_owned());
             self.pass_on([conn]);
         }
     }

@@ -250,6 +250,11 @@ impl Subscriber {
         self.waiting.push_back((version, place, item));
     }
 
+    /// Adds the close, which follows all versions.
+    pub(super) fn push_close(&mut self, place: u64, code: u16, reason: String) {
+        self.push(u64::MAX, place, Arc::new(ConnItem::Close { code, reason }));
+    }
+
     /// The gateway has acknowledged everything up to `seen`.
     pub(super) fn forget(&mut self, seen: u64) {
         while self.waiting.front().is_some_and(|(version, ..)| *version <= seen) {

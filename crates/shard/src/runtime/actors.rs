@@ -46,6 +46,15 @@ pub(crate) struct Actors {
 }
 
 impl Actors {
+    pub(crate) fn type_of_active(&self, id: ActorId) -> Option<Arc<dyn clinch_actor::ActorType>> {
+        Some(self.get(&id)?.actor_type.clone())
+    }
+
+    /// Takes the state out of an activation, for an exclusive turn.
+    pub(crate) fn take_state(&mut self, id: ActorId) -> Option<clinch_actor::StateArc> {
+        self.get_mut(&id)?.state.take()
+    }
+
     pub(crate) fn get(&self, id: &ActorId) -> Option<&Activation> {
         self.awake.get(id).map(|actor| &**actor)
     }

@@ -9,9 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clinch_actor::trouble::Kind;
-use clinch_actor::{
-    Access, ActionKind, ActorType, BoxFuture, ConnSeat, Error, Frame, Origin, StateArc, Turn, Visit,
-};
+use clinch_actor::{Access, ActionKind, ActorType, BoxFuture, ConnSeat, Error, Frame, StateArc, Turn, Visit};
 use clinch_types::{
     ActorId, CallError, CallReply, ClientContext, ConnId, ConnKind, HttpBody, HttpRequest, RequestId, Wait,
 };
@@ -99,18 +97,7 @@ impl Shard {
         visit: Visit,
         deadline: Instant,
     ) -> Option<Arc<Turn>> {
-        let init = TurnFor {
-            what,
-            began: Instant::now(),
-            request: call.request,
-            chain: &call.chain,
-            origin: Origin::Call,
-            kind: ActionKind::Exclusive,
-            deadline,
-            input: None,
-            fire: None,
-            payload,
-        };
+        let init = TurnFor::call(what, call, payload, Instant::now(), deadline);
         let turn = self.turn(id, init)?;
         turn.set_visit(visit);
         turn.spans.set_source(call.source());
@@ -196,10 +183,9 @@ impl Shard {
         inner: Inner,
         running: impl FnOnce(PendingCall) -> Running,
     ) {
-        let Some(activation) = self.actors.get_mut(&id) else {
+        let Some(actor_type) = self.actors.type_of_active(id) else {
             return;
         };
-        let actor_type = activation.actor_type.clone();
         let options = actor_type.options();
         let limit = options.connect_timeout + options.action_timeout + options.disconnect_timeout;
         let deadline = Instant::now() + limit;
@@ -207,11 +193,7 @@ impl Shard {
         else {
             return;
         };
-        let Some(state) = self
-            .actors
-            .get_mut(&id)
-            .and_then(|activation| activation.state.take())
-        else {
+        let Some(state) = self.actors.take_state(id) else {
             return;
         };
         let future = Box::pin(visit(actor_type, turn.clone(), state, seat, inner));
@@ -228,10 +210,9 @@ impl Shard {
         if let Err(error) = self.connections().check_capacity(id, &*memory) {
             return self.answer(call, Err(error));
         }
-        let Some(activation) = self.actors.get(&id) else {
+        let Some(actor_type) = self.actors.type_of_active(id) else {
             return;
         };
-        let actor_type = activation.actor_type.clone();
         let limit = actor_type.options().connect_timeout;
         // The hooks have their own limit. This one ends hooks that ignore it.
         let deadline = Instant::now() + limit * 2;
@@ -240,11 +221,7 @@ impl Shard {
         let Some(turn) = self.turn_of(id, &call, work, Visit::new(client, None), deadline) else {
             return;
         };
-        let Some(state) = self
-            .actors
-            .get_mut(&id)
-            .and_then(|activation| activation.state.take())
-        else {
+        let Some(state) = self.actors.take_state(id) else {
             return;
         };
         turn.draw_causes();
@@ -274,10 +251,9 @@ impl Shard {
             );
             return self.answer(call, Err(CallError::Unavailable { shard, reason }));
         }
-        let Some(activation) = self.actors.get(&id) else {
+        let Some(actor_type) = self.actors.type_of_active(id) else {
             return;
         };
-        let actor_type = activation.actor_type.clone();
         let deadline = Instant::now() + actor_type.options().action_timeout;
         let visit = Visit::new(ClientContext::default(), Some(seat));
         let data = match &frame {
@@ -287,11 +263,7 @@ impl Shard {
         let Some(turn) = self.turn_of(id, &call, ("on_message", data), visit, deadline) else {
             return;
         };
-        let Some(state) = self
-            .actors
-            .get_mut(&id)
-            .and_then(|activation| activation.state.take())
-        else {
+        let Some(state) = self.actors.take_state(id) else {
             return;
         };
         let future = actor_type.message(state, turn.clone(), frame);
@@ -300,10 +272,9 @@ impl Shard {
 
     /// Runs `on_request`.
     pub(super) fn start_request(&mut self, id: ActorId, mut call: PendingCall, request: HttpRequest) {
-        let Some(activation) = self.actors.get(&id) else {
+        let Some(actor_type) = self.actors.type_of_active(id) else {
             return;
         };
-        let actor_type = activation.actor_type.clone();
         let caller = call.caller.take().unwrap_or_default();
         let seat = seat_for_call(&call, &caller);
         let body = call.reply.take_body();
@@ -331,10 +302,9 @@ impl Shard {
         body: Vec<u8>,
         wait: Wait,
     ) {
-        let Some(activation) = self.actors.get(&id) else {
+        let Some(actor_type) = self.actors.type_of_active(id) else {
             return;
         };
-        let actor_type = activation.actor_type.clone();
         let caller = call.caller.take().unwrap_or_default();
         let seat = seat_for_call(&call, &caller);
         let (name, payload) = (queue.clone(), Bytes::copy_from_slice(queue.as_bytes()));
@@ -409,10 +379,9 @@ impl Shard {
             }
             return self.disconnected(id, call);
         };
-        let Some(activation) = self.actors.get(&id) else {
+        let Some(actor_type) = self.actors.type_of_active(id) else {
             return;
         };
-        let actor_type = activation.actor_type.clone();
         if !actor_type.conn_hooks().disconnect {
             return self.end_conn(id, call, conn);
         }
@@ -420,24 +389,12 @@ impl Shard {
         let began = Instant::now();
         let deadline = began + limit;
         let init = TurnFor {
-            what: "on_disconnect",
-            began,
             request: clinch_actor::derived_request(&[b"on_disconnect", id.as_bytes(), &conn.0.to_be_bytes()]),
-            chain: &[],
-            origin: Origin::Hook,
-            kind: ActionKind::Exclusive,
-            deadline,
-            input: None,
-            fire: None,
-            payload: Bytes::new(),
+            ..TurnFor::new("on_disconnect", began, deadline)
         };
         let Some(turn) = self.turn(id, init) else { return };
         turn.set_visit(Visit::new(ClientContext::default(), Some(seat)));
-        let Some(state) = self
-            .actors
-            .get_mut(&id)
-            .and_then(|activation| activation.state.take())
-        else {
+        let Some(state) = self.actors.take_state(id) else {
             return;
         };
         let hook = actor_type.disconnect(state, turn.clone());

@@ -249,10 +249,7 @@ impl Shard {
                 .actors
                 .get(&id)
                 .map_or_else(Default::default, |s| (s.version, s.seen()));
-            let reply = CallReply {
-                meta: self.call_meta(id, version, call.created),
-                output,
-            };
+            let reply = self.call_meta(id, version, call.created).with_output(output);
             if self.calls.unfinished.must_store(call.request) {
                 return self.commit_answer(id, call, reply);
             }
@@ -363,10 +360,7 @@ impl Shard {
         });
         fp!("turn.effects_written");
         let release = answer.map(|(call, output)| {
-            let reply = CallReply {
-                meta: self.call_meta(id, version, call.created),
-                output,
-            };
+            let reply = self.call_meta(id, version, call.created).with_output(output);
             self.recorded(call, reply)
         });
         self.commit.end_turn(id, release, events);
@@ -424,16 +418,10 @@ impl Shard {
         let limit = actor_type.schema().map(|_| actor_type.options().action_timeout);
         let deadline = began + limit.unwrap_or_default();
         let init = TurnFor {
-            what: parent.what,
-            began,
             request: parent.pass_on_request(),
             chain: &parent.chain,
             origin: parent.origin,
-            kind: clinch_actor::ActionKind::Exclusive,
-            deadline,
-            input: None,
-            fire: None,
-            payload: Bytes::new(),
+            ..TurnFor::new(parent.what, began, deadline)
         };
         let Some(turn) = self.turn(id, init) else { return };
         turn.set_parent(parent);
@@ -446,7 +434,7 @@ impl Shard {
             let client = clinch_types::ClientContext::default();
             turn.set_visit(clinch_actor::Visit::new(client, Some(seat)));
         }
-        let Some(mut state) = self.actors.get_mut(&id).and_then(|s| s.state.take()) else {
+        let Some(mut state) = self.actors.take_state(id) else {
             return;
         };
         if limit.is_some() {

@@ -10,7 +10,7 @@ use clinch_actor::trouble::{Failure, Kind, Who};
 use clinch_actor::{
     ActionKind, ActorMeta, ActorType, FireInfo, MissedTick, Origin, RunOutcome, ScheduleEntry, ScheduleId,
 };
-use clinch_types::{ActorId, RequestId, WallMs, limit, planted};
+use clinch_types::{ActorId, WallMs, limit, planted};
 use tokio::time::Instant;
 
 use super::Shard;
@@ -182,20 +182,13 @@ impl Shard {
         if self.outbox.backlogs.delay(&meta, what, None).is_some() {
             return self.fire_later(id, schedule, due);
         }
-        let Some(state) = self.actors.get_mut(&id).and_then(|actor| actor.state.take()) else {
+        let Some(state) = self.actors.take_state(id) else {
             return;
         };
         let began = Instant::now();
         let deadline = began + actor_type.options().action_timeout;
         let init = TurnFor {
-            what,
-            began,
-            request: RequestId::default(),
-            chain: &[],
             origin: Origin::Schedule(schedule),
-            kind: ActionKind::Exclusive,
-            deadline,
-            input: None,
             fire: Some(FireInfo {
                 id: schedule,
                 name: entry.name.clone(),
@@ -205,6 +198,7 @@ impl Shard {
                 missed: passed,
             }),
             payload: entry.args.clone(),
+            ..TurnFor::new(what, began, deadline)
         };
         let Some(turn) = self.turn(id, init) else { return };
         if let Some(cause) = cause {

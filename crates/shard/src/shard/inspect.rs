@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use ciborium::Value;
-use clinch_actor::{ActionKind, Error, MessageId, Origin, Settle, Timing, encode, encode_around};
+use clinch_actor::{Error, MessageId, Settle, Timing, encode, encode_around};
 use clinch_types::{ActorError, ActorId, ConnKind, codec, group, limits};
 use tokio::time::Instant;
 
@@ -102,30 +102,14 @@ impl Shard {
 
     /// Replaces the state of the actor by one that an operator wrote.
     pub(super) fn start_replace(&mut self, id: ActorId, call: PendingCall, state: Bytes) {
-        let Some(activation) = self.actors.get(&id) else {
+        let Some(actor_type) = self.actors.type_of_active(id) else {
             return;
         };
-        let actor_type = activation.actor_type.clone();
         let began = Instant::now();
         let deadline = began + actor_type.options().action_timeout;
-        let init = TurnFor {
-            what: "replace the state",
-            began,
-            request: call.request,
-            chain: &call.chain,
-            origin: Origin::Call,
-            kind: ActionKind::Exclusive,
-            deadline,
-            input: None,
-            fire: None,
-            payload: Bytes::new(),
-        };
+        let init = TurnFor::call("replace the state", &call, Bytes::new(), began, deadline);
         let Some(turn) = self.turn(id, init) else { return };
-        let Some(old) = self
-            .actors
-            .get_mut(&id)
-            .and_then(|activation| activation.state.take())
-        else {
+        let Some(old) = self.actors.take_state(id) else {
             return;
         };
         let future = actor_type.replace(old, turn.clone(), state);

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use clinch_actor::trace::Source;
 use clinch_actor::trouble::{Kind, Who, causes_of};
 use clinch_actor::{
-    ActionKind, ActorMeta, ActorType, Durability, Error, Hook, Life, Origin, StateArc, Turn, derived_request,
+    ActorMeta, ActorType, Durability, Error, Hook, Life, Origin, StateArc, Turn, derived_request,
 };
-use clinch_types::{ActorId, CallError, CallOp, CallReply, RequestId, Target, Version, fp, planted};
+use clinch_types::{ActorId, CallError, CallOp, RequestId, Target, Version, fp, planted};
 use tokio::time::Instant;
 
 use super::Shard;
@@ -185,10 +185,9 @@ impl Shard {
         source: Option<Source>,
     ) {
         let created = state.is_none();
-        let Some(activation) = self.actors.get(&id) else {
+        let Some(actor_type) = self.actors.type_of_active(id) else {
             return;
         };
-        let actor_type = activation.actor_type.clone();
         let options = actor_type.options();
         let (hooks, limit): (&'static [Hook], _) = if created {
             (
@@ -204,16 +203,10 @@ impl Shard {
         let deadline = began + limit + options.vars_timeout + migrations.unwrap_or_default();
         let origin = if created { Origin::Create } else { Origin::Hook };
         let init = TurnFor {
-            what: if created { "create" } else { "on_wake" },
-            began,
             request,
-            chain: &[],
             origin,
-            kind: ActionKind::Exclusive,
-            deadline,
             input,
-            fire: None,
-            payload: Bytes::new(),
+            ..TurnFor::new(if created { "create" } else { "on_wake" }, began, deadline)
         };
         let Some(turn) = self.turn(id, init) else { return };
         turn.spans.set_source(source);
@@ -305,16 +298,9 @@ impl Shard {
         let deadline = began + actor_type.options().on_destroy_timeout;
         let chain = call.as_ref().map(|o| o.chain.clone()).unwrap_or_default();
         let init = TurnFor {
-            what: "on_destroy",
-            began,
             request: derived_request(&[b"on_destroy", id.as_bytes()]),
             chain: &chain,
-            origin: Origin::Hook,
-            kind: ActionKind::Exclusive,
-            deadline,
-            input: None,
-            fire: None,
-            payload: Bytes::new(),
+            ..TurnFor::new("on_destroy", began, deadline)
         };
         let Some(turn) = self.turn(id, init) else { return };
         if let Some(call) = &call {
@@ -404,10 +390,7 @@ impl Shard {
         self.delete_single_records(id, hash, OnDestroy::DeleteLast);
         let version = Version(version.0 + 1);
         let release = call.map(|call| {
-            let reply = CallReply {
-                meta: self.call_meta(id, version, call.created),
-                output,
-            };
+            let reply = self.call_meta(id, version, call.created).with_output(output);
             self.recorded(call, reply)
         });
         self.forget_epoch_offset(id);
@@ -509,18 +492,7 @@ impl Shard {
         };
         let began = Instant::now();
         let deadline = began + actor_type.options().on_sleep_timeout;
-        let init = TurnFor {
-            what: "on_sleep",
-            began,
-            request: RequestId::default(),
-            chain: &[],
-            origin: Origin::Hook,
-            kind: ActionKind::Exclusive,
-            deadline,
-            input: None,
-            fire: None,
-            payload: Bytes::new(),
-        };
+        let init = TurnFor::new("on_sleep", began, deadline);
         let Some(turn) = self.turn(id, init) else { return };
         let future = Box::pin(start_up(actor_type, turn.clone(), Some(state), &[Hook::OnSleep]));
         self.launch(id, future, Running::Sleep, turn, deadline);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clinch_actor::database::{PagesOut, SqlRequest};
-use clinch_actor::{ActionKind, Error, Origin, Turn};
+use clinch_actor::{ActionKind, Error, Turn};
 use clinch_types::{ActorError, ActorId};
 use tokio::time::Instant;
 
@@ -106,16 +106,8 @@ impl Shard {
         let (began, kind) = (Instant::now(), request.kind());
         let deadline = began + actor_type.options().action_timeout;
         let init = TurnFor {
-            what: "SQL of an operator",
-            began,
-            request: call.request,
-            chain: &call.chain,
-            origin: Origin::Call,
             kind,
-            deadline,
-            input: None,
-            fire: None,
-            payload,
+            ..TurnFor::call("SQL of an operator", &call, payload, began, deadline)
         };
         let Some(turn) = self.turn(id, init) else { return };
         let inside = turn.clone();
@@ -128,11 +120,7 @@ impl Shard {
         if kind == ActionKind::Shared {
             return self.launch_shared(id, Box::pin(run), call, turn, deadline);
         }
-        if let Some(state) = self
-            .actors
-            .get_mut(&id)
-            .and_then(|activation| activation.state.take())
-        {
+        if let Some(state) = self.actors.take_state(id) {
             let future = Box::pin(async move { (state, run.await) });
             self.launch(id, future, Running::Action { call }, turn, deadline);
         }

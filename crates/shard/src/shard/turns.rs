@@ -237,17 +237,10 @@ impl Shard {
             return self.answer(call, Err(error.into_call_error("")));
         }
         let deadline = now + actor_type.options().action_timeout;
+        let what = actor_type.actions()[index].name;
         let init = TurnFor {
-            what: actor_type.actions()[index].name,
-            began: now,
-            request: call.request,
-            chain: &call.chain,
-            origin: Origin::Call,
             kind,
-            deadline,
-            input: None,
-            fire: None,
-            payload: args.clone(),
+            ..TurnFor::call(what, &call, args.clone(), now, deadline)
         };
         let Some(turn) = self.turn(id, init) else { return };
         if let Verdict::Wait(reason) = self.crashed_turns.judge(&turn, &self.context) {
@@ -297,10 +290,9 @@ impl Shard {
     /// Runs a call to an actor that itself waits for this call. The actor type is reentrant. The action sees the state from
     /// before the waiting turn.
     pub(super) fn start_reentrant(&mut self, id: ActorId, call: PendingCall, index: usize, args: Bytes) {
-        let Some(activation) = self.actors.get(&id) else {
+        let Some(actor_type) = self.actors.type_of_active(id) else {
             return;
         };
-        let actor_type = activation.actor_type.clone();
         if actor_type.actions()[index].kind == ActionKind::Interleaved {
             return self.start_action(id, call, index, args);
         }
@@ -319,17 +311,10 @@ impl Shard {
         };
         let began = Instant::now();
         let deadline = began + actor_type.options().action_timeout;
+        let what = actor_type.actions()[index].name;
         let init = TurnFor {
-            what: actor_type.actions()[index].name,
-            began,
-            request: call.request,
-            chain: &call.chain,
-            origin: Origin::Call,
             kind: ActionKind::Shared,
-            deadline,
-            input: None,
-            fire: None,
-            payload: args.clone(),
+            ..TurnFor::call(what, &call, args.clone(), began, deadline)
         };
         let Some(turn) = self.turn(id, init) else { return };
         turn.spans.set_source(call.source());
@@ -643,10 +628,7 @@ impl Shard {
 
     pub(super) fn reply_of(&self, id: ActorId, call: &PendingCall, output: Vec<u8>) -> CallReply {
         let version = self.actors.get(&id).map_or_else(Default::default, |s| s.version);
-        CallReply {
-            meta: self.call_meta(id, version, call.created),
-            output,
-        }
+        self.call_meta(id, version, call.created).with_output(output)
     }
 
     /// Converts an error for the caller. Internal causes go to the log, under a reference that the caller gets.
@@ -670,10 +652,7 @@ impl Shard {
             awake: true,
         };
         let result = match codec::encode(&info) {
-            Ok(output) => Ok(CallReply {
-                meta: self.call_meta(id, version, call.created),
-                output,
-            }),
+            Ok(output) => Ok(self.call_meta(id, version, call.created).with_output(output)),
             Err(error) => Err(self.explain(id, call.request, &Error::internal(error))),
         };
         match result {
@@ -697,4 +676,39 @@ pub(crate) struct TurnFor<'a> {
     pub(crate) fire: Option<clinch_actor::FireInfo>,
     /// The bytes that the turn works on. They are part of its identity in `crash_notes`.
     pub(crate) payload: Bytes,
+}
+
+impl<'a> TurnFor<'a> {
+    /// The exclusive turn of a hook, which no caller waits for.
+    pub(super) fn new(what: &'static str, began: Instant, deadline: Instant) -> Self {
+        Self {
+            what,
+            began,
+            request: RequestId::default(),
+            chain: &[],
+            origin: Origin::Hook,
+            kind: ActionKind::Exclusive,
+            deadline,
+            input: None,
+            fire: None,
+            payload: Bytes::new(),
+        }
+    }
+
+    /// The exclusive turn of a call.
+    pub(super) fn call(
+        what: &'static str,
+        call: &'a PendingCall,
+        payload: Bytes,
+        began: Instant,
+        end: Instant,
+    ) -> Self {
+        Self {
+            request: call.request,
+            chain: &call.chain,
+            origin: Origin::Call,
+            payload,
+            ..Self::new(what, began, end)
+        }
+    }
 }

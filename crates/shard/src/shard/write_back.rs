@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use clinch_actor::{Durability, Effects};
-use clinch_types::{ActorId, CallReply, Version, planted};
+use clinch_types::{ActorId, Version, planted};
 use tokio::time::Instant;
 
 use super::Shard;
@@ -90,10 +90,7 @@ impl Shard {
             });
         }
         let Some((call, output)) = answer else { return };
-        let reply = CallReply {
-            meta: self.call_meta(id, version, call.created),
-            output,
-        };
+        let reply = self.call_meta(id, version, call.created).with_output(output);
         let request = (call.request, call.long_dedup);
         self.calls
             .record_in_memory(request, &reply, seq, self.clock.steady());

@@ -19,7 +19,6 @@ use self::pages::Pages;
 use self::report::{Example, Report};
 use super::exit::{Failure, Outcome};
 use super::remote::Common;
-use super::terminal::print;
 
 /// Say which stored states, schedules, workflows and databases of Rust actors this program would misread
 #[derive(Debug, clap::Args)]
@@ -48,10 +47,7 @@ pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
         }
         return Err(error.into());
     }
-    print(&match args.common.json {
-        true => report.as_json().to_string(),
-        false => report.as_text(),
-    })?;
+    args.common.show(&report.as_json(), &report.as_text())?;
     report.failure().map_or(Ok(()), |text| Err(Failure::failed(text)))
 }
 

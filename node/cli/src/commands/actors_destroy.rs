@@ -228,13 +228,10 @@ impl Args {
                 failure.error
             ))),
         }
-        print(&match self.common.json {
-            true => {
-                let destroyed = destroyed.iter().map(|actor| actor_json(&actor.name, actor.id));
-                json!({ "destroyed": Vec::from_iter(destroyed), "missing": missing }).to_string()
-            }
-            false => format!("destroyed {}", counted(destroyed.len(), "actor")),
-        })?;
+        let listed = Vec::from_iter(destroyed.iter().map(|actor| actor_json(&actor.name, actor.id)));
+        let text = format!("destroyed {}", counted(destroyed.len(), "actor"));
+        let json = json!({ "destroyed": listed, "missing": missing });
+        self.common.show(&json, &text)?;
         let Some(error) = failures.pop() else {
             return Ok(());
         };

@@ -49,13 +49,8 @@ pub(super) async fn diff(lost: &Lost, with_states: bool) -> Outcome {
     let mut count = 0;
     lost.each_page(&client, (Method::GET, query), |page: &Changed| {
         count += page.actors.len() as u64;
-        page.actors.iter().try_for_each(|actor| {
-            print(&if lost.common.json {
-                actor.json.to_string()
-            } else {
-                actor_text(actor)
-            })
-        })
+        let mut actors = page.actors.iter();
+        actors.try_for_each(|actor| lost.common.show(&actor.json, &actor_text(actor)))
     })
     .await?;
     if lost.common.json {
@@ -99,9 +94,7 @@ pub(super) async fn discard(lost: &Lost, data_is_not_needed: bool) -> Outcome {
     })
     .await?;
     drop(progress);
-    print(&if common.json {
-        json!({ "namespace": namespace, "region": from }).to_string()
-    } else if is_given_up {
+    let text = if is_given_up {
         format!(
             "region {from} was given up, and the cluster keeps nothing about its old data of {namespace} any more"
         )
@@ -109,7 +102,8 @@ pub(super) async fn discard(lost: &Lost, data_is_not_needed: bool) -> Outcome {
         format!(
             "region {from} has no old data of {namespace} any more: `clinch namespaces set {namespace} --copy {from}` makes a copy there"
         )
-    })
+    };
+    common.show(&json!({ "namespace": namespace, "region": from }), &text)
 }
 
 fn summary(count: u64, lost: &Lost) -> String {

@@ -184,15 +184,12 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         NamespacesCommand::Copy { name, common } => {
             let client = common.remote.client()?;
             let copy = client.get::<CopyStatus>(&copy_path(name)).await?;
-            print(&if common.json {
-                copy.json.to_string()
-            } else {
-                let lines = copy
-                    .copies
-                    .iter()
-                    .map(|copy| copy_text(&copy.place, copy.problem.as_deref(), SystemClock.wall()));
-                lines.chain(warnings_of(&copy)).collect::<Vec<_>>().join("\n")
-            })
+            let lines = copy
+                .copies
+                .iter()
+                .map(|copy| copy_text(&copy.place, copy.problem.as_deref(), SystemClock.wall()));
+            let text = lines.chain(warnings_of(&copy)).collect::<Vec<_>>().join("\n");
+            common.show(&copy.json, &text)
         }
         NamespacesCommand::Create { name, region, common } => {
             let body = json!({ "name": name, "region": region });
@@ -200,11 +197,12 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             let answer = client
                 .ask::<NamespaceCreated>(Method::PUT, "/namespaces", Some(&body))
                 .await?;
-            print(&match (common.json, answer.created) {
-                (true, _) => answer.json.to_string(),
-                (false, true) => format!("{name} created"),
-                (false, _) => format!("{name} already exists"),
-            })
+            let done = if answer.created {
+                "created"
+            } else {
+                "already exists"
+            };
+            common.show(&answer.json, &format!("{name} {done}"))
         }
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::exit::{Failure, Outcome};
 use crate::remote::Common;
-use crate::terminal::{grouped, print, say, table};
+use crate::terminal::{grouped, say, table};
 use crate::typed::Ask as _;
 
 const PATH: &str = "/cluster/recovery";
@@ -87,10 +87,7 @@ pub(super) async fn run(args: &Args) -> Outcome {
              and then `clinch regions remove {name}`"
         ));
     }
-    if args.common.json {
-        return print(&done.json.to_string());
-    }
-    print(
+    args.common.show(&done.json,
         "recovered. Each of these shards has one replica until `clinch shards` shows more: add nodes with new ids if too few are left",
     )
 }

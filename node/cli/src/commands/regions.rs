@@ -13,7 +13,7 @@ use super::status::{Lists, cell};
 use super::{status_notes, switch};
 use crate::exit::{Failure, Outcome};
 use crate::remote::Common;
-use crate::terminal::{print, table};
+use crate::terminal::table;
 use crate::typed::{Ask as _, read};
 use clinch_server::SystemClock;
 use clinch_server::internal::model::{PromotionReport, RegionLosses, RegionStatus};
@@ -149,14 +149,11 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     match &args.command {
         RegionsCommand::Ls { common } => {
             let cluster = common.remote.client()?.cluster().await?;
-            print(&if common.json {
-                json!(read::<Lists>(&cluster.json)?.regions).to_string()
-            } else {
-                let notes = status_notes::of_regions(&cluster).into_iter();
-                notes.fold(regions_text(&cluster.regions), |text, note| {
-                    format!("{text}\n{note}")
-                })
-            })
+            let notes = status_notes::of_regions(&cluster).into_iter();
+            let text = notes.fold(regions_text(&cluster.regions), |text, note| {
+                format!("{text}\n{note}")
+            });
+            common.show(&json!(read::<Lists>(&cluster.json)?.regions), &text)
         }
         RegionsCommand::Promote {
             from,
@@ -194,13 +191,10 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             let answer = client
                 .request(Method::POST, "/cluster/regions", Some(&body))
                 .await?;
-            print(&if common.json {
-                answer.to_string()
-            } else {
-                format!(
-                    "region {name} has shards of its own now: new actors live in the region of their first caller"
-                )
-            })
+            let text = format!(
+                "region {name} has shards of its own now: new actors live in the region of their first caller"
+            );
+            common.show(&answer, &text)
         }
     }
 }
@@ -232,7 +226,7 @@ async fn promote(
         return Err(Failure::usage(said));
     }
     if is_repeated {
-        return print(&if common.json { copy.json.to_string() } else { said });
+        return common.show(&copy.json, &said);
     }
     let lost = match copy.place.complete.is_none() {
         true => "Actors may be missing, or have only a part of their data".to_owned(),
@@ -245,11 +239,8 @@ async fn promote(
     }
     let body = json!({ "lost": from, "incomplete": incomplete });
     let copy = client.request(Method::POST, &path, Some(&body)).await?;
-    print(&if common.json {
-        copy.to_string()
-    } else {
-        format!("{said}. Region {to} takes {namespace} over with that. {lost}")
-    })
+    let text = format!("{said}. Region {to} takes {namespace} over with that. {lost}");
+    common.show(&copy, &text)
 }
 
 async fn remove(name: &str, data_is_not_needed: bool, common: &Common) -> Outcome {
@@ -273,11 +264,7 @@ async fn remove(name: &str, data_is_not_needed: bool, common: &Common) -> Outcom
             )));
         }
     };
-    print(&if common.json {
-        answer.json.to_string()
-    } else {
-        text
-    })
+    common.show(&answer.json, &text)
 }
 
 /// What is lost with a region, a line for each kind.

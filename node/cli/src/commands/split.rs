@@ -9,7 +9,6 @@ use super::interrupt::Interrupter;
 use super::nodes::Progress;
 use crate::exit::Outcome;
 use crate::remote::Common;
-use crate::terminal::print;
 use crate::typed::Ask as _;
 
 /// How often the command asks whether the split has ended.
@@ -63,14 +62,11 @@ pub(crate) async fn run(args: &SplitArgs) -> Outcome {
         interrupter.repeat(&client).await?;
         tokio::time::sleep(LOOK).await;
     };
-    print(&if common.json {
-        json!({ "shard": shard, "new": new, "done": is_done }).to_string()
+    let target = new.map_or_else(|| "a new shard".to_owned(), |new| format!("shard {new}"));
+    let text = if is_done {
+        format!("shard {shard} is split: half of its slots are in {target}")
     } else {
-        let new = new.map_or_else(|| "a new shard".to_owned(), |new| format!("shard {new}"));
-        if is_done {
-            format!("shard {shard} is split: half of its slots are in {new}")
-        } else {
-            format!("shard {shard} is being split: half of its slots go to {new}")
-        }
-    })
+        format!("shard {shard} is being split: half of its slots go to {target}")
+    };
+    common.show(&json!({ "shard": shard, "new": new, "done": is_done }), &text)
 }

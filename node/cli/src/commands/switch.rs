@@ -12,7 +12,7 @@ use super::interrupt::Interrupter;
 use super::status::cell;
 use crate::exit::{Failure, Outcome};
 use crate::remote::Common;
-use crate::terminal::{print, say};
+use crate::terminal::say;
 use crate::typed::Ask as _;
 
 /// Pause between two questions, and how long the gateway may fail.
@@ -38,11 +38,7 @@ impl Args {
     }
 
     fn print(&self, status: &SwitchStatus, json: &Value) -> Outcome {
-        print(&if self.common.json {
-            json.to_string()
-        } else {
-            place_text(status)
-        })
+        self.common.show(json, &place_text(status))
     }
 }
 

@@ -13,7 +13,7 @@ use super::{Gateway, actor_json, expect_all, failure};
 use crate::address::ActorArgs;
 use crate::exit::{Failure, Outcome, ResultExt as _};
 
-use crate::terminal::{print, table};
+use crate::terminal::table;
 use clinch_server::internal::images::export::{self, Wanted};
 use clinch_server::internal::images::import::Image;
 use clinch_server::internal::images::scratch;
@@ -117,14 +117,12 @@ impl How {
         let Some(Done { actors, undo, .. }) = import.run(image, || Ok(())).await? else {
             return Ok(());
         };
-        print(&if self.shared.common.json {
-            json!({ "imported": Vec::from_iter(actors.iter().map(|(name, id)| actor_json(name, *id))), "undo": undo })
-                .to_string()
-        } else {
-            let rows = actors
-                .iter()
-                .map(|(name, id)| vec![name.to_string(), id.to_string()]);
-            table(&["IMPORTED", "ID"], &Vec::from_iter(rows))
-        })
+        let rows = actors
+            .iter()
+            .map(|(name, id)| vec![name.to_string(), id.to_string()]);
+        let text = table(&["IMPORTED", "ID"], &Vec::from_iter(rows));
+        let imported = Vec::from_iter(actors.iter().map(|(name, id)| actor_json(name, *id)));
+        let json = json!({ "imported": imported, "undo": undo });
+        self.shared.common.show(&json, &text)
     }
 }

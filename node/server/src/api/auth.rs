@@ -450,6 +450,36 @@ pub(crate) fn waiting_for(mut error: ActorError, reason: impl FnOnce() -> Option
     error
 }
 
+/// The methods of a `Backend` that ask its field `tokens`.
+macro_rules! token_methods {
+    () => {
+        fn authorize(
+            &self,
+            token: Option<&str>,
+            scope: clinch_gateway::Scope,
+            namespace: Option<&str>,
+        ) -> Result<(), ActorError> {
+            let checked = self.tokens.authorize(token, scope, namespace);
+            checked.map_err(|error| $crate::api::auth::waiting_for(error, || self.waits_for()))
+        }
+
+        fn authorize_runner(&self, token: Option<&str>, namespace: &str) -> Result<(), ActorError> {
+            let checked = self.tokens.authorize_runner(token, namespace);
+            checked.map_err(|error| $crate::api::auth::waiting_for(error, || self.waits_for()))
+        }
+
+        fn identify(&self, token: Option<&str>) -> String {
+            self.tokens.identify(token)
+        }
+
+        fn authorize_metrics(&self, token: Option<&str>) -> Result<(), ActorError> {
+            let checked = self.tokens.authorize_metrics(token);
+            checked.map_err(|error| $crate::api::auth::waiting_for(error, || self.waits_for()))
+        }
+    };
+}
+pub(super) use token_methods;
+
 fn wrong_kind(required: &str, given: TokenKind) -> ActorError {
     let message = format!(
         "this request requires a token of kind {required}, but the token is of kind `{given:?}`: use another token"

@@ -38,7 +38,7 @@ use clinch_client::{Recent, RoutedCall, Router};
 use clinch_gateway::scoped::ScopedTokens;
 use clinch_gateway::{
     AccessRequest, Backend, BoxFuture, CopyChange, DiffPage, DiffQuery, GatewayCall, HostedCall, ListQuery,
-    Listing, NewRegion, Promotion, Scope, StreamBody,
+    Listing, NewRegion, Promotion, StreamBody,
 };
 use clinch_membership::{Command, NodeChange, Setting};
 use clinch_runner::Runners;
@@ -61,7 +61,7 @@ use crate::rpc::Leaving;
 use crate::rpc::access::{AccessReport, CertificateEnds};
 use crate::telemetry::scrape::Metrics;
 use access::reload::Reload;
-use auth::{Tokens, waiting_for};
+use auth::Tokens;
 use clinch_raft::RaftDispatcher;
 use clinch_seams::NodeRng;
 use clinch_storage::Engine;
@@ -410,20 +410,7 @@ impl Backend for NodeBackend {
         state.map_or_else(|| region.to_string(), |state| state.name_of(region))
     }
 
-    fn authorize(
-        &self,
-        token: Option<&str>,
-        scope: Scope,
-        namespace: Option<&str>,
-    ) -> Result<(), ActorError> {
-        let checked = self.tokens.authorize(token, scope, namespace);
-        checked.map_err(|error| waiting_for(error, || self.waits_for()))
-    }
-
-    fn authorize_runner(&self, token: Option<&str>, namespace: &str) -> Result<(), ActorError> {
-        let checked = self.tokens.authorize_runner(token, namespace);
-        checked.map_err(|error| waiting_for(error, || self.waits_for()))
-    }
+    auth::token_methods!();
 
     fn scoped_tokens(&self) -> Option<&dyn ScopedTokens> {
         Some(self)
@@ -431,15 +418,6 @@ impl Backend for NodeBackend {
 
     fn runners(&self) -> Option<&Arc<Runners>> {
         Some(&self.runners)
-    }
-
-    fn identify(&self, token: Option<&str>) -> String {
-        self.tokens.identify(token)
-    }
-
-    fn authorize_metrics(&self, token: Option<&str>) -> Result<(), ActorError> {
-        let checked = self.tokens.authorize_metrics(token);
-        checked.map_err(|error| waiting_for(error, || self.waits_for()))
     }
 
     fn until_refused(&self, token: Option<&str>, namespace: Option<&str>) -> BoxFuture<'static, ActorError> {

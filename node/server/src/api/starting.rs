@@ -3,11 +3,11 @@
 use std::future::ready;
 
 use clinch_actor::Registry;
-use clinch_gateway::{Backend, BoxFuture, GatewayCall, ListQuery, Listing, Scope, StreamBody};
+use clinch_gateway::{Backend, BoxFuture, GatewayCall, ListQuery, Listing, StreamBody};
 use clinch_types::{ActorError, ActorId, CallError, CallReply, CallResponse, code, group};
 use serde_json::{Value, json};
 
-use super::auth::{Tokens, waiting_for};
+use super::auth::Tokens;
 use crate::telemetry::scrape::Metrics;
 use crate::telemetry::start_stage::Stage;
 
@@ -42,29 +42,7 @@ impl Backend for Starting {
         Err(self.reason())
     }
 
-    fn authorize(
-        &self,
-        token: Option<&str>,
-        scope: Scope,
-        namespace: Option<&str>,
-    ) -> Result<(), ActorError> {
-        let checked = self.tokens.authorize(token, scope, namespace);
-        checked.map_err(|error| waiting_for(error, || self.waits_for()))
-    }
-
-    fn authorize_runner(&self, token: Option<&str>, namespace: &str) -> Result<(), ActorError> {
-        let checked = self.tokens.authorize_runner(token, namespace);
-        checked.map_err(|error| waiting_for(error, || self.waits_for()))
-    }
-
-    fn identify(&self, token: Option<&str>) -> String {
-        self.tokens.identify(token)
-    }
-
-    fn authorize_metrics(&self, token: Option<&str>) -> Result<(), ActorError> {
-        let checked = self.tokens.authorize_metrics(token);
-        checked.map_err(|error| waiting_for(error, || self.waits_for()))
-    }
+    super::auth::token_methods!();
 
     fn metrics(&self) -> String {
         self.metrics.render("")
