@@ -10,6 +10,7 @@ mod bench;
 mod caller;
 mod compare;
 mod endpoint;
+mod features;
 mod floors;
 mod link;
 mod measure;
@@ -42,6 +43,9 @@ use crate::workloads::{
 static ALLOCATOR: clinch::Allocator = clinch::Allocator;
 
 fn main() -> ExitCode {
+    if std::env::var_os(features::IS_CLINCH).is_some() {
+        return clinch::cli::main();
+    }
     // W13, W18, W19 and `views` measure these commands of the program `clinch`, as processes of their own.
     match std::env::args_os().nth(1) {
         Some(command)
@@ -68,6 +72,8 @@ async fn measure() -> ExitCode {
         Some(Command::Volume { dir }) => volume::serve(&dir).map(|()| true),
         Some(Command::Endpoint(asked)) => endpoint::run(asked).await,
         Some(Command::Compare(asked)) => compare::run(asked).await,
+        Some(Command::Features(asked)) => features::run(&asked),
+        Some(Command::Calls(asked)) => Box::pin(features::call(asked)).await,
         Some(Command::Link(asked)) => link::run(asked).await.map(|()| true),
         Some(Command::Views(asked)) => Box::pin(views::run(asked)).await,
         None => measure_all(cli.options.resolved()).await,

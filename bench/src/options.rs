@@ -61,6 +61,12 @@ pub(crate) enum Command {
     Endpoint(Endpoint),
     /// Measure feeds and views beside searches and PostgreSQL, and print a table of ratios
     Views(crate::views::Views),
+    /// Time each feature through each interface beside its floor, and print the gaps, worst first; needs Node.js with npm
+    #[command(disable_help_flag = true)]
+    Features(crate::features::Features),
+    /// Be the Rust client of `features`
+    #[command(hide = true)]
+    Calls(crate::features::Calls),
     /// Measure a copy and calls between two regions, over a link with packet loss
     Link(crate::link::Link),
 }

@@ -32,13 +32,14 @@ macro_rules! hosts {
 }
 
 /// The text of `#[ignore]` → its probe.
-const NEEDS: [(&str, Probe); 11] = [
+const NEEDS: [(&str, Probe); 12] = [
     (
         BALANCERS,
         Probe::Shell("PATH=$PATH:/usr/sbin; command -v nginx && command -v haproxy"),
     ),
     (PROMTOOL, Probe::Shell("command -v promtool")),
     (SEAWEED, Probe::Shell("command -v weed")),
+    ("needs Node.js", Probe::Shell("command -v node")),
     ("needs root", Probe::Shell("test $(id -u) = 0")),
     ("needs IPv6", Probe::Listen("[::1]:0")),
     (
