@@ -1,4 +1,5 @@
-//! The rates at the largest number of callers as a bar chart in SVG, sorted, and on one scale.
+//! The rates at the largest number of callers as a bar chart in SVG, sorted. Each comparison is a part with its own scale,
+//! because figures of different runs cannot be compared.
 
 use clinch_harness::page::escaped;
 
@@ -9,7 +10,7 @@ const LONGEST: f64 = 500.0;
 const RIGHT: f64 = 80.0;
 
 /// The durable writes that can be compared. A bar is its label, whose first word begins the `system` of its row, and the row's `what`.
-const GROUPS: [(&str, &[(&str, &str)]); 3] = [
+const GROUPS: [(&str, &[(&str, &str)]); 4] = [
     (
         "Three nodes, 10,000 Rust actors or keys",
         &[
@@ -27,6 +28,16 @@ const GROUPS: [(&str, &[(&str, &str)]); 3] = [
         ],
     ),
     (
+        "One node, 100 TypeScript actors or objects, HTTP",
+        &[
+            (
+                "Clinch, preload",
+                "one node, increments, 100 actors, HTTP, preload",
+            ),
+            ("Restate", "one node, increments, 100 objects, HTTP"),
+        ],
+    ),
+    (
         "100 TypeScript actors with the preload, HTTP",
         &[
             ("Clinch, three nodes", "increments, 100 actors, HTTP, preload"),
@@ -38,7 +49,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 3] = [
 /// A title, and the label and rate of each bar.
 type Group = (&'static str, Vec<(String, f64)>);
 
-/// The title of the chart and its groups: [`GROUPS`] if all of their rows were measured, and else one with every row.
+/// The title of the chart and its groups: those of [`GROUPS`] whose rows were all measured, or else one with every row.
 fn groups(results: &Results, callers: u32) -> (&'static str, Vec<Group>) {
     let (rows, rate) = (results.rows(), |row| {
         results.median(row, callers, |sample| Some(sample.rate))
@@ -50,15 +61,17 @@ fn groups(results: &Results, callers: u32) -> (&'static str, Vec<Group>) {
             .find(|row| row.0.starts_with(system) && row.1 == what)?;
         Some((label.to_owned(), rate(*row)?))
     };
-    let compared = GROUPS
+    let compared: Vec<Group> = GROUPS
         .iter()
-        .map(|(title, bars)| Some((*title, bars.iter().map(bar).collect::<Option<_>>()?)));
+        .filter_map(|(title, bars)| Some((*title, bars.iter().map(bar).collect::<Option<_>>()?)))
+        .collect();
     let all = rows
         .iter()
         .filter_map(|row| Some((format!("{}: {}", row.0, row.1), rate(*row)?)));
-    match compared.collect() {
-        Some(groups) => ("Durable increments", groups),
-        None => ("Answered calls", vec![("All runs", all.collect())]),
+    if compared.is_empty() {
+        ("Answered calls", vec![("All runs", all.collect())])
+    } else {
+        ("Durable increments", compared)
     }
 }
 
@@ -69,7 +82,8 @@ fn text(x: f64, y: u32, words: &str, attributes: &str) -> String {
     )
 }
 
-pub(super) fn svg(results: &Results) -> String {
+/// Draws one comparison below `top`. Returns its elements, its width and its bottom.
+fn part(results: &Results, top: u32) -> (Vec<String>, f64, u32) {
     let callers = results.callers().last().copied().unwrap_or_default();
     let (title, groups) = groups(results, callers);
     let bars = || groups.iter().flat_map(|(_, bars)| bars);
@@ -81,7 +95,7 @@ pub(super) fn svg(results: &Results) -> String {
         "{title} per second, {callers} caller{}",
         if callers == 1 { "" } else { "s" }
     );
-    let mut y = 32;
+    let mut y = top + 32;
     let mut parts = vec![text(16.0, y, &title, r#"font-size="17" font-weight="bold""#)];
     for (title, mut bars) in groups {
         y += 36;
@@ -113,13 +127,21 @@ pub(super) fn svg(results: &Results) -> String {
         results.date
     );
     parts.push(text(16.0, y + 32, &note, r#"font-size="12""#));
+    (parts, left + LONGEST + RIGHT, y + 48)
+}
+
+pub(super) fn svg(comparisons: &[Results]) -> String {
+    let (mut elements, mut width, mut height) = (Vec::new(), 0.0_f64, 0);
+    for results in comparisons {
+        let (more, needed, bottom) = part(results, height);
+        elements.extend(more);
+        (width, height) = (width.max(needed), bottom);
+    }
     // The background is opaque, because the theme of a page need not be that of the system.
     format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {} {}\" font-family=\"sans-serif\" font-size=\"14\" fill=\"#1f2328\" \
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" font-family=\"sans-serif\" font-size=\"14\" fill=\"#1f2328\" \
          role=\"img\">\n<rect width=\"100%\" height=\"100%\" rx=\"6\" fill=\"#f6f8fa\"/>\n{}\n</svg>\n",
-        left + LONGEST + RIGHT,
-        y + 48,
-        parts.join("\n")
+        elements.join("\n")
     )
 }
 
@@ -130,16 +152,36 @@ mod tests {
 
     #[test]
     fn published_chart_is_that_of_the_published_results() {
-        let results = serde_json::from_str(include_str!("../../results/comparison.json")).unwrap();
-        assert_eq!(svg(&results), include_str!("../../results/comparison.svg"));
+        let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("results");
+        let files = ["comparison.json", "one-node.json"].map(|name| folder.join(name));
+        let published = files.iter().filter(|file| file.exists());
+        let all = Vec::from_iter(published.map(|file| Results::read(file).unwrap()));
+        assert_eq!(svg(&all), include_str!("../../results/comparison.svg"));
+    }
+
+    #[test]
+    fn each_comparison_has_its_own_scale_and_names_its_machine() {
+        let pair = results(&[
+            ("Restate 1", "one node, increments, 100 objects, HTTP", 10.0),
+            (
+                "Clinch 1",
+                "one node, increments, 100 actors, HTTP, preload",
+                30.0,
+            ),
+        ]);
+        let chart = svg(&[results(&[("etcd", "puts", 1000.0)]), pair]);
+        assert!(chart.contains("One node, 100 TypeScript actors"), "{chart}");
+        for each in [format!("width=\"{LONGEST:.1}\""), "1 May 2026".to_owned()] {
+            assert_eq!(chart.matches(each.as_str()).count(), 2, "{chart}");
+        }
     }
 
     #[test]
     fn bars_are_sorted_and_as_long_as_their_rates_and_texts_stay_text() {
-        let chart = svg(&results(&[
+        let chart = svg(&[results(&[
             ("<b>&", "puts", 1000.0),
             ("Clinch", "increments", 4000.0),
-        ]));
+        ])]);
         assert!(chart.find("Clinch") < chart.find("puts"), "{chart}");
         assert!(chart.contains(&format!("width=\"{LONGEST:.1}\"")), "{chart}");
         assert!(

@@ -95,15 +95,15 @@ pub(crate) struct Compare {
     /// How often everything is measured; the table has the medians
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=ROUNDS_MAX))]
     rounds: u32,
-    /// Number of actors, or keys of etcd; Rivet gets at most 100, because more of them overload a small machine
+    /// Number of actors, or keys of etcd; runs with RivetKit get at most 100, because more of them overload a small machine
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     actors: u32,
     /// Give each node of each system a model of a cloud volume; needs root
     #[arg(long)]
     volumes: bool,
-    /// Print the runs of Restate as lines of JSON
+    /// Print the runs of Restate with so many objects as lines of JSON
     #[arg(long, hide = true)]
-    only_restate: bool,
+    only_restate: Option<u32>,
     /// Measure reads of Clinch, too
     #[arg(long)]
     reads: bool,
@@ -119,6 +119,9 @@ pub(crate) struct Compare {
     #[arg(long, conflicts_with_all = ["reads", "scale", "data", "peers", "chart", "engines"], num_args = 0..=1, value_delimiter = ',',
           value_parser = rooms::Size::parse, default_missing_value = "1x2000,1x10000,1000x10", value_name = "ROOMSxSOCKETS,..")]
     fan_out: Vec<rooms::Size>,
+    /// Measure only TypeScript on one node of Clinch and on one of Restate; needs Node.js with npm
+    #[arg(long, conflicts_with_all = ["reads", "scale", "data", "fan_out", "peers", "engines"])]
+    one_node: bool,
     /// Engines of Clinch's state store, with one line for each [default: the one that a node chooses]
     #[arg(long, value_delimiter = ',', value_parser = ["sled", "redb"], value_name = "ENGINE,..")]
     engines: Vec<String>,
@@ -132,9 +135,9 @@ pub(crate) struct Compare {
     /// File for a chart as SVG
     #[arg(long, value_name = "FILE")]
     chart: Option<PathBuf>,
-    /// Measure nothing, and print the results in this file
+    /// Measure nothing, and print the results in this file. If it is repeated, the chart has a part for each file
     #[arg(long, value_name = "FILE")]
-    from: Option<PathBuf>,
+    from: Vec<PathBuf>,
 }
 
 impl Compare {
@@ -190,31 +193,59 @@ impl Compare {
 /// # Errors
 /// When Clinch cannot run, or a file cannot be written.
 pub(crate) async fn run(asked: Compare) -> anyhow::Result<bool> {
-    if asked.only_restate {
-        for run in restate::measure(&asked, &asked.dir()?).await? {
+    if let Some(objects) = asked.only_restate {
+        for run in restate::measure(&asked, &asked.dir()?, objects).await? {
             println!("{}", serde_json::to_string(&run)?);
         }
         return Ok(true);
     }
-    let results = match &asked.from {
-        Some(file) => Results::read(file)?,
-        None => measure(&asked).await?,
-    };
-    if !results.rooms.is_empty() {
-        print!("{}", rooms::markdown(&results));
-        return Ok(results.rooms.iter().all(|run| run.figures.is_ok()));
+    let files = asked.from.iter().map(|file| Results::read(file));
+    let mut all = files.collect::<anyhow::Result<Vec<Results>>>()?;
+    if all.is_empty() {
+        all.push(Box::pin(measure(&asked)).await?);
     }
-    print!("{}", table::markdown(&results));
+    let mut is_good = true;
+    for results in &all {
+        is_good &= print_table(&asked, results);
+    }
     if let Some(file) = &asked.chart {
-        std::fs::write(file, chart::svg(&results)).with_context(|| format!("writing {}", file.display()))?;
+        std::fs::write(file, chart::svg(&all)).with_context(|| format!("writing {}", file.display()))?;
     }
+    Ok(is_good)
+}
+
+/// Returns what [`run`] does.
+fn print_table(asked: &Compare, results: &Results) -> bool {
+    if !results.rooms.is_empty() {
+        print!("{}", rooms::markdown(results));
+        return results.rooms.iter().all(|run| run.figures.is_ok());
+    }
+    print!("{}", table::markdown(results));
     let has_result = |peer: &Peer| {
         results
             .samples
             .iter()
             .any(|run| run.system.starts_with(peer.name()) && run.failure.is_none())
     };
-    Ok(results.is_sound() && (asked.from.is_some() || asked.peers.iter().flatten().all(has_result)))
+    let has_pair = !asked.one_node || results.samples.iter().all(|run| run.failure.is_none());
+    results.is_sound() && has_pair && (!asked.from.is_empty() || asked.peers.iter().flatten().all(has_result))
+}
+
+/// Adds one round of TypeScript on one node of Restate, and on one of Clinch. Both have as many actors.
+async fn pair(asked: &Compare, dir: &Path, results: &mut Results) {
+    let actors = asked.actors.min(rivet::ACTORS_MAX);
+    // Otherwise the usual run of Restate is this one.
+    if asked.one_node || actors < asked.actors {
+        let runs = Box::pin(restate::measure(asked, dir, actors)).await;
+        results.add(
+            (Peer::Restate.name(), &restate::what(actors)),
+            &asked.callers,
+            runs,
+        );
+    }
+    let runs = Box::pin(runners::on_one_node(asked, dir)).await;
+    let what = format!("one node, increments, {actors} actors, HTTP, preload");
+    results.add(("Clinch", &what), &asked.callers, runs);
 }
 
 async fn measure(asked: &Compare) -> anyhow::Result<Results> {
@@ -233,16 +264,25 @@ async fn measure(asked: &Compare) -> anyhow::Result<Results> {
             results.write(&out)?;
             continue;
         }
+        if asked.one_node {
+            pair(asked, &dir, &mut results).await;
+            results.write(&out)?;
+            continue;
+        }
         for peer in [Peer::Etcd, Peer::Restate, Peer::Valkey]
             .into_iter()
             .filter(|peer| wants(*peer))
         {
             let runs = match peer {
                 Peer::Etcd => async { etcd::Etcd::install(&dir)?.measure(asked).await }.await,
-                Peer::Restate => restate::measure(asked, &dir).await,
+                Peer::Restate => restate::measure(asked, &dir, asked.actors).await,
                 _ => valkey::measure(asked, &dir).await,
             };
-            results.add((peer.name(), ""), callers, runs);
+            let what = (peer == Peer::Restate).then(|| restate::what(asked.actors));
+            results.add((peer.name(), &what.unwrap_or_default()), callers, runs);
+        }
+        if wants(Peer::Restate) {
+            pair(asked, &dir, &mut results).await;
         }
         results
             .samples

@@ -16,11 +16,19 @@ use crate::volume::Disk;
 
 const DURABLE: &str = "its single node has committed the change to its log, with default settings";
 
+/// The work of a run with so many objects.
+pub(super) fn what(objects: u32) -> String {
+    format!(
+        "one node, increments, {} objects, HTTP",
+        thousands(objects.into())
+    )
+}
+
 /// Starts both processes, and measures increments with each number of callers.
 ///
 /// # Errors
 /// When npm fails, or the server does not start.
-pub(super) async fn measure(asked: &Compare, dir: &Path) -> anyhow::Result<Vec<Sample>> {
+pub(super) async fn measure(asked: &Compare, dir: &Path, objects: u32) -> anyhow::Result<Vec<Sample>> {
     // The only install script reports the download.
     let (dir, version) = install(
         dir,
@@ -28,7 +36,7 @@ pub(super) async fn measure(asked: &Compare, dir: &Path) -> anyhow::Result<Vec<S
         "@restatedev/restate-server",
         &["--ignore-scripts"],
     )?;
-    if !asked.only_restate {
+    if asked.only_restate.is_none() {
         // The server asks the internet for its latest release, whatever its settings say. So this program runs again, with only loopback.
         let mut isolated = Command::new("unshare");
         isolated
@@ -37,7 +45,8 @@ pub(super) async fn measure(asked: &Compare, dir: &Path) -> anyhow::Result<Vec<S
         isolated
             .args(["sh", "-c", r#"ip link set lo up && exec "$0" "$@""#])
             .arg(std::env::current_exe()?);
-        return lines(isolated.args(std::env::args_os().skip(1)).arg("--only-restate"));
+        isolated.args(std::env::args_os().skip(1));
+        return lines(isolated.arg(format!("--only-restate={objects}")));
     }
     let folder = tempfile::Builder::new().prefix("data-").tempdir_in(&dir)?;
     let disk = Disk::at(folder.path().join("data"), asked.volumes)?;
@@ -65,7 +74,7 @@ pub(super) async fn measure(asked: &Compare, dir: &Path) -> anyhow::Result<Vec<S
         .current_dir(&dir);
     let _counter = Process::start(&mut counter, &dir.join("counter.log"))?;
 
-    let uris = (0..asked.actors).map(|key| format!("/counter/k{key}/increment").parse());
+    let uris = (0..objects).map(|key| format!("/counter/k{key}/increment").parse());
     let uris: Arc<[Uri]> = uris.collect::<Result<_, _>>()?;
     let caller = |seed| HttpCaller::new(&address(ingress), Op::Increment, uris.clone(), seed);
     let (mut admin, mut first) = (Http::new(&address(admin), OPERATION_MAX)?, caller(0)?);
@@ -77,11 +86,7 @@ pub(super) async fn measure(asked: &Compare, dir: &Path) -> anyhow::Result<Vec<S
         first.call().await.is_ok()
     };
     answers("Restate", &log, counts).await?;
-    let what = format!(
-        "one node, increments, {} objects, HTTP",
-        thousands(asked.actors.into())
-    );
     asked
-        .samples((&format!("Restate {version}"), &what, DURABLE), caller)
+        .samples((&format!("Restate {version}"), &what(objects), DURABLE), caller)
         .await
 }

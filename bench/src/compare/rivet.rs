@@ -16,8 +16,8 @@ use super::results::{Sample, thousands};
 use crate::caller::{Op, body, post, uri};
 use crate::volume::Disk;
 
-/// Maximum number of actors. With 1,000, preparing one run takes minutes on two cores.
-const ACTORS_MAX: u32 = 100;
+/// Maximum number of TypeScript actors. With 1,000, preparing one run of Rivet takes minutes on two cores.
+pub(super) const ACTORS_MAX: u32 = 100;
 /// Timeout of the first call, which starts an actor.
 const FIRST_MAX: Duration = Duration::from_secs(10);
 /// Clinch's preload for RivetKit. It works with Rivet's engine, too.

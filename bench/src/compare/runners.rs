@@ -1,4 +1,4 @@
-//! The RivetKit program of the comparison on three nodes of Clinch: its increments, and the pause after a kill of its runner.
+//! The RivetKit program of the comparison on Clinch: its increments on one node and on three, and the pause after a kill of its runner.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::Compare;
 use super::processes::answers;
-use super::results::{Pauses, Results};
+use super::results::{Pauses, Results, Sample};
 use super::rivet::{Mode, Rivet};
 use crate::caller::{Op, body, post, uri};
 use crate::usage;
@@ -27,6 +27,41 @@ const CHECKPOINT: Duration = Duration::from_secs(6);
 const KILLS: usize = 10;
 const ACTORS: usize = 32;
 
+/// The nodes of Clinch without Rust actors, and their disks. Their data are in `folder`.
+async fn start(folder: &Path, nodes: u32, asked: &Compare) -> anyhow::Result<(Vec<Disk>, LocalCluster)> {
+    let program = std::env::current_exe().context("finding this program")?;
+    let mut options = LocalOptions::new(folder.join("cluster"), program);
+    (options.nodes, options.arguments) = (nodes, vec!["--no-actors".into()]);
+    let disks = Disk::for_nodes(&options.dir, nodes, asked.volumes)?;
+    let cluster = LocalCluster::start(options).await?;
+    cluster.wait_ready(WAIT_MAX).await?;
+    Ok((disks, cluster))
+}
+
+fn system(rivet: &Rivet) -> String {
+    format!(
+        "Clinch {} with RivetKit {}",
+        env!("CARGO_PKG_VERSION"),
+        rivet.version
+    )
+}
+
+/// Measures a durable runner on one node, which is what Restate has.
+///
+/// # Errors
+/// When the packages cannot be installed, or the node or the runner does not start.
+pub(super) async fn on_one_node(asked: &Compare, dir: &Path) -> anyhow::Result<Vec<Sample>> {
+    let rivet = Rivet::install(dir)?;
+    let folder = tempfile::Builder::new().prefix("clinch-bench-").tempdir_in(dir)?;
+    let (_disks, cluster) = start(folder.path(), 1, asked).await?;
+    let (system, urls) = (system(&rivet), Vec::from_iter(cluster.gateways().into_values()));
+    let mut samples = rivet.increments(&system, &urls, Mode::Preload, asked).await?;
+    for sample in &mut samples {
+        sample.what.insert_str(0, "one node, ");
+    }
+    Ok(samples)
+}
+
 /// Adds the samples of both kinds of runners, and the pauses of durable ones.
 ///
 /// # Errors
@@ -37,19 +72,10 @@ pub(super) async fn measure(
     dir: &Path,
     results: &mut Results,
 ) -> anyhow::Result<()> {
-    let system = format!(
-        "Clinch {} with RivetKit {}",
-        env!("CARGO_PKG_VERSION"),
-        rivet.version
-    );
+    let system = system(rivet);
     for mode in [Mode::Plain, Mode::Preload] {
         let folder = tempfile::Builder::new().prefix("clinch-bench-").tempdir_in(dir)?;
-        let program = std::env::current_exe().context("finding this program")?;
-        let mut options = LocalOptions::new(folder.path().join("cluster"), program);
-        (options.nodes, options.arguments) = (3, vec!["--no-actors".into()]);
-        let _disks = Disk::for_nodes(&options.dir, 3, asked.volumes)?;
-        let cluster = LocalCluster::start(options).await?;
-        cluster.wait_ready(WAIT_MAX).await?;
+        let (_disks, cluster) = start(folder.path(), 3, asked).await?;
         let urls = Vec::from_iter(cluster.gateways().into_values());
         results
             .samples

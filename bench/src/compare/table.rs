@@ -92,12 +92,13 @@ pub(super) fn markdown(results: &Results) -> String {
     text
 }
 
-/// The ratios to Valkey and to Rivet, and the further figures of TypeScript actors.
+/// The ratios to Valkey, Restate and Rivet, and the further figures of TypeScript actors.
 fn beside_peers(results: &Results) -> String {
     let (rows, mut text) = (results.rows(), String::new());
     for &peer in &rows {
         let is_alike = |(system, what): &&(&str, &str)| match peer.0.split(' ').next() {
             Some("Rivet") => *what == peer.1 && system.contains("RivetKit"),
+            Some("Restate") => *what == peer.1.replace("objects, HTTP", "actors, HTTP, preload"),
             Some("Valkey") => *what == peer.1.replace("keys", "actors, Rust client"),
             _ => false,
         };
@@ -237,6 +238,25 @@ mod tests {
             assert!(text.contains(part), "{part} is not in\n{text}");
         }
         assert!(!text.contains("LOST"), "{text}");
+    }
+
+    #[test]
+    fn typescript_on_one_node_is_set_against_restate_with_as_many_objects() {
+        let text = markdown(&results(&[
+            ("Restate 1", "one node, increments, 10,000 objects, HTTP", 50.0),
+            ("Restate 1", "one node, increments, 100 objects, HTTP", 100.0),
+            ("Clinch 1", "increments, 100 actors, HTTP, preload", 200.0),
+            (
+                "Clinch 1",
+                "one node, increments, 100 actors, HTTP, preload",
+                300.0,
+            ),
+        ]));
+        let ratios = Vec::from_iter(text.lines().filter(|line| line.starts_with("Clinch to")));
+        assert_eq!(
+            ratios,
+            ["Clinch to Restate 1, one node, increments, 100 objects, HTTP: 3.0x with 1 callers."]
+        );
     }
 
     #[test]
