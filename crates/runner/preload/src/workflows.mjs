@@ -7,7 +7,7 @@ import { dropFinishedInsides } from "./nesting.mjs";
 import { gateOf } from "./ownership.mjs";
 import { reportFailure } from "./reports.mjs";
 import { wrap } from "./wrap.mjs";
-/** @import { Native } from "./wrap.mjs" */
+/** @import { Callback, Native } from "./wrap.mjs" */
 
 /** The key under which a workflow stores its error: the tuple (3, 3). */
 const ERROR_KEY = Buffer.of(0x15, 3, 0x15, 3);
@@ -28,6 +28,24 @@ export function wrapWorkflows({ ActorContext }) {
     if (!cause) return call().then(() => reportFailure(ctx, { kind: "workflow", what: "run" }, failure));
     return keepRun(ctx, cause);
   });
+}
+
+/**
+ * RivetKit throws an `EvictedError` at each start of a cancelled run. This lets `run` end as for a finished one.
+ * @param {Native} callbacks
+ * @returns {{ run?: Callback }}
+ */
+export function withCancelledRuns({ run, getWorkflowHistory }) {
+  if (!run || !getWorkflowHistory) return {};
+  return {
+    async run(error, payload) {
+      try {
+        return await run(error, payload);
+      } catch (thrown) {
+        if (/** @type {Native} */ (thrown)?.cause?.name !== "EvictedError") throw thrown;
+      }
+    },
+  };
 }
 
 /**

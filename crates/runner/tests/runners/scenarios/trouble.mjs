@@ -62,6 +62,15 @@ const fails = (rivetkit) => async (t) => {
 	await until("the schedule among the failed sends", async () => new RegExp(`default/store/${key}.*spoil`).test(await clinch("sends", "ls")));
 	await caller.call("job", key, "servedBy");
 	assert.match(await logged("job", "workflow"), /charge.*the stock cannot be read/, "the line of the workflow");
+	await caller.call("sleeper", key, "servedBy");
+	const untilRun = (name, text) => until(`the run of ${name} with ${text}`, async () => (await clinch("workflows", "ls", name, "--key-prefix", key)).includes(text));
+	await untilRun("sleeper", "running");
+	await clinch("workflows", "discard", "sleeper", key);
+	await untilRun("sleeper", "cancelled");
+	// Reports keep their order, so this one comes after any about the run.
+	await caller.attempt("sleeper", key, "spoil");
+	await logged("sleeper", "call");
+	assert.equal(await failures("sleeper", "background"), 0, "a cancelled run");
 
 	const id = await secret.idOf("store", key);
 	const own = atob((await secret.must("GET", `/actors/${id}/kv/keys/Aw==`)).value);
