@@ -41,6 +41,23 @@ export default {
 		await page.close();
 	},
 
+	async "the page of a paused TypeScript actor names the commands that change it"(browser) {
+		const id = await hosted("ledger", "paused");
+		await call(id, "add", 1);
+		assert.equal((await ask("POST", `actors/${id}/pause?namespace=${NAMESPACE}`)).status, 200);
+		const page = await open(browser, `#/actor/${id}`);
+		const [state, database] = [page.part("State"), page.part("Database")];
+		await state.getByLabel("State").fill('{"total":2}');
+		await state.getByRole("button", { name: "Save" }).click();
+		await page.sees(`clinch actors state ${id} --replace FILE`);
+		await database.getByLabel("Allow changes").check();
+		await database.getByLabel("SQL").fill("DELETE FROM lines");
+		await database.getByRole("button", { name: "Run" }).click();
+		await page.sees(`clinch actors sql ${id} --write STATEMENT`);
+		await page.close();
+		assert.equal((await ask("POST", `actors/${id}/resume?namespace=${NAMESPACE}`)).status, 200);
+	},
+
 	async "SQL that may write has SQLite's messages, its changes, all columns and all digits"(browser) {
 		const page = await open(browser, `#/actor/${await hosted("ledger", "sql")}`);
 		const database = page.part("Database");

@@ -49,7 +49,7 @@ function crashOf(crash) {
 
 /** @param {any} summary Of a TypeScript actor, it says what could not be asked or read. */
 function storedOf({ notWoken, notRead }) {
-	if (notWoken) return problemList("Not running", [{ level: "warning", found: notWoken, next: "this page shows its stored data. Actions and changes need a runner" }]);
+	if (notWoken) return problemList("Not running", [{ level: "warning", found: notWoken, next: "this page shows its stored data. Actions and changes need a runner. If it is paused, `clinch actors state ID --replace FILE` and `clinch actors sql ID --write STATEMENT` change it" }]);
 	return Boolean(notRead) && problemList("Not read", [{ level: "warning", found: notRead, next: "its schedules and its workflow are not shown" }]);
 }
 
@@ -71,6 +71,7 @@ export async function actorPage(route) {
 	const actor = {
 		path,
 		isRust,
+		command: (verb, rest) => `clinch actors ${verb} ${info.actor_id ?? "ID"} ${rest}`,
 		managed: (what, query) => `actors/${encodeURIComponent(id)}${what}?${queryOf({ namespace, ...query })}`,
 		async refresh() {
 			watchedUntil = Date.now() + WATCH_MS;

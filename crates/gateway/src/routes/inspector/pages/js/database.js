@@ -3,7 +3,7 @@
 import { editor, form, outcome } from "./controls.js";
 import { card, code, el, faint, table } from "./dom.js";
 import { counted, listed, plain } from "./format.js";
-import { ask, hasCode } from "./gateway.js";
+import { ask, hasCode, namingIfPaused } from "./gateway.js";
 
 /** Rows that are shown. */
 const SHOWN = 1000;
@@ -23,7 +23,7 @@ export function cell(value) {
  * @param {import("./types.js").Inspected} actor
  * @returns {import("./types.js").Part}
  */
-export function databasePart({ path, isRust, refresh }) {
+export function databasePart({ path, command, isRust, refresh }) {
 	const [sql, writes] = [editor("SQL", 3, "SELECT name, sql FROM sqlite_schema"), el("input", { type: "checkbox", name: "writes" })];
 	const [button, said, place] = [el("button", { class: "primary" }, "Run"), outcome(), el("div", { class: "result" })];
 	sql.required = true;
@@ -34,7 +34,7 @@ export function databasePart({ path, isRust, refresh }) {
 	async function run() {
 		place.replaceChildren();
 		// What only reads needs no runner.
-		const result = await (!writes.checked ? send("query") : isRust ? send("execute") : send("query").catch(sendToRunner));
+		const result = await (!writes.checked ? send("query") : isRust ? send("execute") : send("query").catch(sendToRunner).catch(namingIfPaused(command("sql", "--write STATEMENT"))));
 		// A runner without the preload reports only the rows.
 		const rows = listed(result.rows);
 		const columns = listed(result.columns ?? Object.keys(rows[0] ?? {}));

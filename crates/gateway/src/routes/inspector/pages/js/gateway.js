@@ -36,6 +36,14 @@ export const isAboutToken = (error) => error instanceof Refusal && [401, 403].in
  */
 export const hasCode = (error, code) => error instanceof Refusal && error.code === code;
 
+/**
+ * Adds the command that makes a change which a paused TypeScript actor has refused.
+ * @param {string} command
+ * @returns {(error: unknown) => Promise<never>}
+ */
+export const namingIfPaused = (command) => (error) =>
+	Promise.reject(hasCode(error, "actor.paused") ? new Error(`${messageOf(error)}. This makes the change while it stays paused: ${command}`) : error);
+
 /** @param {unknown} error */
 export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
 

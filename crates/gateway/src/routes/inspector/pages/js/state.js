@@ -3,7 +3,7 @@
 import { during, editor, forget, orForced, outcome, sure } from "./controls.js";
 import { card, el } from "./dom.js";
 import { pretty } from "./format.js";
-import { ask } from "./gateway.js";
+import { ask, namingIfPaused } from "./gateway.js";
 
 /** For the state of a TypeScript actor with values that JSON cannot carry. */
 const FORCE = { advice: / Change it in an action, or accept the loss with --force .*$/, question: "An action can change it without a loss. Replace it anyway?", label: "Replace" };
@@ -12,7 +12,7 @@ const FORCE = { advice: / Change it in an action, or accept the loss with --forc
  * @param {import("./types.js").Inspected} actor
  * @returns {import("./types.js").Part}
  */
-export function statePart({ path, refresh }) {
+export function statePart({ path, command, refresh }) {
 	const [text, said] = [editor("State", 4), outcome()];
 	const [save, discard] = [el("button", { type: "button" }, "Save"), el("button", { type: "button", class: "quiet", hidden: true }, "Discard the edit")];
 	/** The text that was last read from the actor. */
@@ -32,7 +32,8 @@ export function statePart({ path, refresh }) {
 		JSON.parse(edited);
 		const now = pretty((await ask(`${path}/state`)).state);
 		if (now !== known && !(await sure(`The state has changed since it was shown here. It is now\n${now}\nReplace it anyway?`, "Replace"))) return "Not saved.";
-		if (!(await orForced((isForced) => ask(`${path}/state${isForced ? "?force=true" : ""}`, { method: "PATCH", body: `{"state":${edited}}` }), FORCE))) return "Not saved.";
+		const saved = orForced((isForced) => ask(`${path}/state${isForced ? "?force=true" : ""}`, { method: "PATCH", body: `{"state":${edited}}` }), FORCE);
+		if (!(await saved.catch(namingIfPaused(command("state", "--replace FILE"))))) return "Not saved.";
 		known = edited;
 		await refresh();
 		return text.value === known ? "Saved." : "";

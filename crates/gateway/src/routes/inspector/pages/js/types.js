@@ -97,6 +97,7 @@
  * @typedef {object} Inspected
  * @property {string} path The path of its inspector routes.
  * @property {(what: string, query?: Record<string, string>) => string} managed The path of one of its routes below `/actors`.
+ * @property {(verb: string, rest: string) => string} command A command of `clinch actors` for it.
  * @property {boolean} isRust
  * @property {() => Promise<void>} refresh Reads the actor again.
  */
