@@ -17,6 +17,7 @@
 //! - `callers`: the side of the gateway, which finds or starts the actor;
 //! - `calls`: running, ended and failed calls, for operators;
 //! - `failed_work`: schedules and messages that have failed for good;
+//! - `run_error`: the stored error of a workflow;
 //! - `unserved`: work that has found no runner;
 //! - `keyed`: calls with an idempotency key;
 //! - `serverless`: runners that connect when they are asked to;
@@ -35,6 +36,7 @@ mod inspect;
 mod keyed;
 mod pools;
 mod protocol;
+mod run_error;
 mod runners;
 mod serverless;
 mod socket;

@@ -17,7 +17,7 @@ const STACK_MAX = 8192;
 const CAUSES_MAX = 16;
 /** The most characters of the causes in a report, and of their stacks. */
 const REPORTED_MAX = 4000;
-/** The codes of the preload's own errors, in any process. They have the group of a `UserError`, but are no decision of the program. */
+/** The codes of the preload's own errors, in any process. They have the group of a `UserError`, but are no decision of the program. `run_error.rs` lists them, too. */
 const OWN_CODES = /** @type {const} */ (["actor_overloaded", "node_too_old", "not_a_retry", "queue_not_declared", "state_too_large", "transaction_left_open"]);
 /** How RivetKit's `migrations()` refuses an actor after a roll-back, and the remedy that it does not name. */
 const NEWER_SCHEMA = /is newer than supported version \d+/;
@@ -43,10 +43,11 @@ export function noteException(handler, { ctx, args, output }, thrown) {
     // An error of the native module names tables and columns, and Drizzle's wrapper of it has the whole statement.
     if (!isAnswer && CONNECTING.includes(what) && errors.some(hiddenCauseOf)) change({ message: INTERNAL, metadata: undefined });
     const isStop = code === "actor.aborted" || (handler.isLasting && ctx.aborted()) || handler.hasLostLastSave;
+    const isRefusedRun = handler.isLasting && handler.gate.isWorkflow && describe(thrown).isRefusal;
     // The node gets the message of a failed start from RivetKit, and hides it from callers if it has this code.
     if (kind === "start") {
       if (described.code === "internal_error") change({ message: wellFormed(`\`${what}\`: ${cause.replace(NEWER_SCHEMA, `$&. ${KEEP_MIGRATION}`)}`) });
-    } else if (!handler.hasTimedOut && !isAnswer && !isStop) {
+    } else if (!handler.hasTimedOut && !isAnswer && !isStop && !isRefusedRun) {
       reportFailure(ctx, handler, { code, cause, stack: cut(stacks, REPORTED_MAX) }, errors.some((error) => error.group) ? handler.failedCall : []);
     }
   } catch {

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::log::{Call, Handler};
 use super::watch::kind_of;
 use super::{FailedCall, NAME_MAX, Subject, cut};
+use crate::run_error::RunError;
 use crate::runners::Runners;
 
 /// Failures and handlers that are taken from one report, callees of each, and how often one failure counts.
@@ -73,13 +74,17 @@ impl Entry {
             _ => return None,
         };
         if kind == Kind::Workflow {
-            let unread = || {
-                (
+            let cbor = base64::engine::general_purpose::STANDARD.decode(&self.record);
+            (self.cause, self.stack) = match cbor.ok().and_then(|cbor| RunError::read(&cbor)) {
+                Some(error) if error.refusal().is_some() => return None,
+                Some(RunError {
+                    name, message, stack, ..
+                }) => (format!("{name}: {message}"), stack.unwrap_or_default()),
+                None => (
                     "the history of the workflow has its error".to_owned(),
                     String::new(),
-                )
+                ),
             };
-            (self.cause, self.stack) = error_of_workflow(&self.record).unwrap_or_else(unread);
         }
         let failed = FailedCall {
             what: cut(&self.what, NAME_MAX),
@@ -91,19 +96,6 @@ impl Entry {
         };
         Some((kind, failed))
     }
-}
-
-/// Its text and its stack.
-fn error_of_workflow(record: &str) -> Option<(String, String)> {
-    #[derive(Deserialize)]
-    struct Stored {
-        name: String,
-        message: String,
-        stack: Option<String>,
-    }
-    let cbor = base64::engine::general_purpose::STANDARD.decode(record).ok()?;
-    let Stored { name, message, stack } = ciborium::from_reader(&cbor[..]).ok()?;
-    Some((format!("{name}: {message}"), stack.unwrap_or_default()))
 }
 
 impl Runners {

@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use super::{SHOWN_MAX, VALUE_MAX, short, small};
 use crate::protocol::bare::{Read, Reader};
+use crate::run_error::RunError;
 use crate::storage::Snapshot;
 
 pub(super) const QUERY: &str = "SELECT key, value FROM _rivet_wf_kv ORDER BY key";
@@ -154,15 +155,7 @@ impl History {
                     _ => "running",
                 }
             }
-            [BYTE, 3, BYTE, 3] => {
-                #[derive(serde::Deserialize)]
-                struct Failure {
-                    message: String,
-                }
-                self.run.error = ciborium::from_reader(value)
-                    .ok()
-                    .map(|Failure { message }| short(&message));
-            }
+            [BYTE, 3, BYTE, 3] => self.run.error = RunError::read(value).map(|error| short(&error.text())),
             [BYTE, 4, 2, id @ .., 0] => {
                 if let Some((_, step)) = self
                     .operations

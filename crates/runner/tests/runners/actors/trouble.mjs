@@ -46,5 +46,6 @@ export async function buildActors({ actor, UserError, load }) {
 	const hasty = actor({ options: { actionTimeout: 2000 }, actions: { take: (c, how) => c.client().store.getOrCreate(c.key).take(how) } });
 	const job = actor({ run: workflow((ctx) => ctx.step({ name: "charge", maxRetries: 0, run: () => Promise.reject(thrown()) })) });
 	const sleeper = actor({ actions: { spoil: () => Promise.reject(thrown()) }, run: workflow((ctx) => ctx.sleep("cool off", 3_600_000)) });
-	return { front: hop("middle"), middle: hop("store"), store, hasty, job, sleeper };
+	const refuser = actor({ actions: { spoil: () => Promise.reject(thrown()) }, run: workflow(() => Promise.reject(new UserError("sold out", { code: "sold_out" }))) });
+	return { front: hop("middle"), middle: hop("store"), store, hasty, job, sleeper, refuser };
 }

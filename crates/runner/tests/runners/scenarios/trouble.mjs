@@ -71,6 +71,11 @@ const fails = (rivetkit) => async (t) => {
 	await caller.attempt("sleeper", key, "spoil");
 	await logged("sleeper", "call");
 	assert.equal(await failures("sleeper", "background"), 0, "a cancelled run");
+	await caller.call("refuser", key, "servedBy");
+	await untilRun("refuser", "user.sold_out: sold out");
+	await caller.attempt("refuser", key, "spoil");
+	await logged("refuser", "call");
+	assert.equal([await failures("refuser", "background"), await failures("refuser", "workflow")], [0, 0], "a refused run");
 
 	const id = await secret.idOf("store", key);
 	const own = atob((await secret.must("GET", `/actors/${id}/kv/keys/Aw==`)).value);

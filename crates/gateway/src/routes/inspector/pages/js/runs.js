@@ -40,7 +40,7 @@ async function nextRuns(namespace, status, cursor, signal) {
 }
 
 /**
- * What the overview says of a run. One that its own code has refused, with `Error::user`, is no incident.
+ * What the overview says of a run. One that its own code has refused, with `Error::user` or a `UserError`, is no incident.
  * @param {any} run
  * @returns {[Problem["level"], string]}
  */
