@@ -1,4 +1,4 @@
-//! The work that has found no runner on this node, for the alert `ClinchRunnersMissing`.
+//! The work that has found no runner on this node, for the status and the alert `ClinchRunnersMissing`.
 //!
 //! Invariant: a pool without work is never listed, and neither is one that has a runner for that work. Memory is limited.
 //! Not here: waiting for a runner (`callers`), the text of the metric (the node).
@@ -6,8 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bincode::{Decode, Encode};
 use clinch_types::RegionId;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::callers::HostedActor;
@@ -18,8 +20,8 @@ const KEPT: Duration = Duration::from_secs(5 * 60);
 /// Most entries. Each is a series of the metric.
 const ENTRIES_MAX: usize = 100;
 
-/// The actors of one type in one pool.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+/// The actors of one type in one pool. Nodes exchange it, so its fields never change.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize, Deserialize)]
 pub struct PoolWork {
     /// Their namespace.
     pub namespace: String,

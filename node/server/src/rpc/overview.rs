@@ -35,6 +35,8 @@ pub(crate) enum OverviewRequest {
     Troubles,
     /// → a list of [`clinch_actor::trouble::Explained`].
     Causes(ActorId),
+    /// → a list of [`clinch_runner::PoolWork`].
+    Unserved,
 }
 
 /// See the module.
@@ -124,6 +126,13 @@ impl Dispatcher {
             }
             (Ok(OverviewRequest::Causes(id)), _) => {
                 respond(inbound, &self.calls.troubles.causes(id, self.here().node))
+            }
+            (Ok(OverviewRequest::Unserved), _) => {
+                let runners = self.parts.load().runners.clone();
+                respond(
+                    inbound,
+                    &runners.map(|runners| runners.unserved()).unwrap_or_default(),
+                )
             }
             (Ok(OverviewRequest::Usage), _) => respond(inbound, &self.usage()),
             (Err(error), _) => inbound.refuse(Refusal::new(RefusalCode::Invalid, error.to_string())),

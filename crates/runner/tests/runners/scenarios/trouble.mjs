@@ -180,12 +180,13 @@ const scenarios = {
 	},
 
 	async "a pool is in the metrics while its work has no runner"(t) {
-		const { key, caller, metric, runner } = await operator(t);
+		const { key, caller, clinch, metric, runner } = await operator(t);
 		const missing = () => metric("clinch_runner_missing", 'type="store"', 'actor_namespace="default"');
 		await caller.call("store", key, "tick");
 		await until("no wait with a runner", async () => (await missing()) === 0);
 		await runner.process.end("SIGKILL");
 		await until("the waiting schedule in the metric", async () => (await missing()) > 0);
+		await until("the pool in the status", async () => (await clinch("status")).includes("store in pool default of namespace default"));
 		await t.runner(1, { actors: "trouble", token: "runner" });
 		await until("the end of the wait", async () => (await missing()) === 0);
 	},

@@ -59,6 +59,9 @@ pub struct ClusterStatus {
     pub paused: clinch_shard::overview::CannotWake,
     /// The actors that have failed lately, and the stuck turns.
     pub troubles: clinch_actor::trouble::Report,
+    /// The types of TypeScript actors that have work, and no runner in their pool.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unserved: Vec<clinch_runner::PoolWork>,
     /// Each view on each node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub views: Vec<clinch_types::view::ViewStatus>,

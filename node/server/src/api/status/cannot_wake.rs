@@ -1,6 +1,5 @@
-//! Asks all nodes for their actors that cannot wake, are paused, fail or are stuck. A node that is late adds none.
+//! Asks all nodes for their actors that cannot wake, are paused, fail, are stuck or find no runner. A node that is late adds none.
 
-use std::iter::Sum;
 use std::time::Duration;
 
 use clinch_membership::NodeState;
@@ -19,23 +18,28 @@ const ANSWER_MAX: Duration = Duration::from_millis(500);
 pub(in crate::api) async fn learn(backend: &NodeBackend) {
     let local = &backend.overview.dispatcher;
     let troubles = local.calls.troubles.report(backend.node);
-    let all = tokio::join!(
+    let unserved = backend.runners.unserved();
+    let (cannot_wake, paused, troubles, unserved) = tokio::join!(
         ask(backend, OverviewRequest::CannotWake, local.cannot_wake(false)),
         ask(backend, OverviewRequest::Paused, local.cannot_wake(true)),
-        ask(backend, OverviewRequest::Troubles, std::future::ready(troubles))
+        ask(backend, OverviewRequest::Troubles, std::future::ready(troubles)),
+        ask(backend, OverviewRequest::Unserved, std::future::ready(unserved))
     );
     let others = &mut *backend.others.lock();
-    (others.cannot_wake, others.paused, others.troubles) = all;
+    others.cannot_wake = cannot_wake.into_iter().sum();
+    others.paused = paused.into_iter().sum();
+    others.troubles = troubles.into_iter().sum();
+    others.unserved = unserved.into_iter().flatten().collect();
 }
 
-/// The sum of the answers, with the `own` one of this node.
-async fn ask<T: Default + Sum + codec::Decode<()>>(
+/// The answers, with the `own` one of this node.
+async fn ask<T: codec::Decode<()>>(
     backend: &NodeBackend,
     request: OverviewRequest,
     own: impl Future<Output = T>,
-) -> T {
+) -> Vec<T> {
     let (Some(state), transport) = (backend.control.state(), &backend.transport) else {
-        return T::default();
+        return Vec::new();
     };
     let mut asked = Vec::new();
     for node in state.real_nodes().filter(|node| node.id != backend.node) {
@@ -54,5 +58,5 @@ async fn ask<T: Default + Sum + codec::Decode<()>>(
         }
     }
     let (own, others) = tokio::join!(own, join_all(asked));
-    others.into_iter().flatten().chain([own]).sum()
+    others.into_iter().flatten().chain([own]).collect()
 }

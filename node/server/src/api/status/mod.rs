@@ -58,6 +58,7 @@ pub(crate) struct Others {
     paused: CannotWake,
     taking_over: Vec<String>,
     troubles: clinch_actor::trouble::Report,
+    unserved: BTreeSet<clinch_runner::PoolWork>,
     views: Vec<clinch_types::view::ViewStatus>,
 }
 

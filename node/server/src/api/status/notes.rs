@@ -129,6 +129,7 @@ pub(crate) fn listed(cluster: &ClusterStatus) -> Vec<Note> {
     notes.extend(super::switches::of_switches(cluster));
     notes.extend(of_certificates(cluster));
     notes.extend(cannot_wake(cluster));
+    notes.extend(unserved(cluster));
     notes.extend(of_actors(cluster));
     notes.extend(super::views::of_views(cluster));
     notes.extend(paused(cluster));
@@ -167,6 +168,20 @@ pub(crate) fn listed(cluster: &ClusterStatus) -> Vec<Note> {
 pub fn of_machines(cluster: &ClusterStatus) -> impl Iterator<Item = Note> {
     let problems = cluster.nodes.iter().flat_map(|node| &node.problems);
     problems.map(|problem| Note::new(cell(&problem.found), cell(&problem.advice)))
+}
+
+/// The note about work that finds no runner. It names the first three types.
+fn unserved(cluster: &ClusterStatus) -> Option<Note> {
+    let count = Some(cluster.unserved.len()).filter(|count| *count > 0)?;
+    let mut named = Vec::from_iter(cluster.unserved.iter().take(NAMED_MAX).map(|work| {
+        let [name, pool, namespace] = [&work.name, &work.pool, &work.namespace].map(cell);
+        format!("{name} in pool {pool} of namespace {namespace}")
+    }));
+    named.extend((count > named.len()).then(|| format!("{} more", count - named.len())));
+    Some(Note::new(
+        format!("TypeScript actors have work and no runner ({})", named.join("; ")),
+        "start one that has their type with `clinch runner`. `clinch runners ls` lists those that are connected",
+    ))
 }
 
 /// The note about paused actors. It names the first three.
@@ -530,6 +545,17 @@ mod tests {
         }));
         assert!(
             matches!(&notes[..], [note] if note.ends_with("Start another node, or run `clinch nodes drain 3 --undo`")),
+            "{notes:?}"
+        );
+    }
+
+    #[test]
+    fn pools_with_work_and_no_runner_are_named() {
+        let work =
+            ["a", "b", "c", "d"].map(|pool| json!({"namespace": "shop", "pool": pool, "name": "cart"}));
+        let notes = all(&json!({ "unserved": work }));
+        assert!(
+            matches!(&notes[..], [note] if note.contains("cart in pool c of namespace shop; 1 more): start one")),
             "{notes:?}"
         );
     }

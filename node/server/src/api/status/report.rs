@@ -21,6 +21,7 @@ impl NodeBackend {
         let paused = self.others.lock().paused.clone();
         let taking_over = self.others.lock().taking_over.clone();
         let troubles = self.others.lock().troubles.clone();
+        let unserved = self.others.lock().unserved.iter().cloned().collect();
         let views = self.others.lock().views.clone();
         Some(ClusterStatus {
             node: self.node,
@@ -56,6 +57,7 @@ impl NodeBackend {
             degraded: self.degraded(state),
             paused,
             troubles,
+            unserved,
             views,
             problem: self.raft.doubts().explanation(),
         })
