@@ -314,6 +314,15 @@ async fn trace_follows_calls_with_their_waits_and_links_sends_and_steps() {
             200,
         ),
         (Misbehaving::call("a", "forward", json!([["b", "c"]])), 200),
+        (
+            Misbehaving::call("s", "forward", json!([["t"]]))
+                .header(
+                    "traceparent",
+                    "00-1af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01",
+                )
+                .header("tracestate", "shop=1"),
+            200,
+        ),
         (Misbehaving::call("d", "notify", json!(["e"])), 200),
         (Misbehaving::call("f", "begin", json!(["g"])), 200),
     ] {
@@ -335,6 +344,9 @@ async fn trace_follows_calls_with_their_waits_and_links_sends_and_steps() {
     assert!(queue.start_time_unix_nano <= queue.end_time_unix_nano);
     assert!(queue.start_time_unix_nano < commit.start_time_unix_nano);
     assert!(commit.start_time_unix_nano < commit.end_time_unix_nano);
+
+    let stated = received.of_actor("hop.forward", "s").await;
+    assert_eq!(received.child("queue", &stated).await.trace_state, "shop=1");
 
     let sender = received.of_actor("hop.notify", "d").await;
     let target = received.linked("hop.forward", &sender).await;

@@ -114,6 +114,8 @@ pub(crate) struct SocketCalls<'a> {
     actor: ActorId,
     /// The span that has opened the socket.
     source: Option<Source>,
+    /// Its `tracestate`.
+    state: Option<Box<str>>,
     /// `None` if the socket carries no actions.
     dialect: Option<Dialect>,
     pending: BTreeMap<u64, Pending<'a>>,
@@ -124,7 +126,7 @@ impl<'a> SocketCalls<'a> {
     pub(crate) fn of(
         gateway: &'a Gateway,
         hosted: &'a Hosted<'a>,
-        (actor, source): (ActorId, Option<Source>),
+        (actor, source, state): (ActorId, Option<Source>, Option<Box<str>>),
         (address, encoding): (&Address, Option<&str>),
     ) -> Self {
         let dialect = Dialect::new(encoding_named(encoding), true, Writer::JavaScript);
@@ -133,6 +135,7 @@ impl<'a> SocketCalls<'a> {
             hosted,
             actor,
             source,
+            state,
             dialect: (address.kind() == "connect").then_some(dialect),
             pending: BTreeMap::new(),
         }
@@ -153,10 +156,10 @@ impl<'a> SocketCalls<'a> {
                 self.pending.pop_first();
             }
             let name = name[..name.floor_char_boundary(NAME_MAX)].to_owned();
-            let watch = self
-                .hosted
-                .runners
-                .watch(&self.hosted.actor, &name, self.source, None);
+            let watch =
+                self.hosted
+                    .runners
+                    .watch(&self.hosted.actor, &name, self.source, self.state.as_deref());
             let call = Pending {
                 what: name,
                 began: Instant::now(),

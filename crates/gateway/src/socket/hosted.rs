@@ -53,6 +53,9 @@ pub(super) async fn accept<'a>(
         }
     };
     let source = clinch_runner::Watch::source_in(&headers);
+    let state = source
+        .and_then(|_| clinch_runner::Watch::state_in(&headers))
+        .map(Box::<str>::from);
     let connected = Box::pin(async {
         if opening.address.path == INSPECTOR {
             // The runner wants a token of its own.
@@ -101,7 +104,7 @@ pub(super) async fn accept<'a>(
         let calls = SocketCalls::of(
             gateway,
             &hosted,
-            (actor.actor(), source),
+            (actor.actor(), source, state),
             (&address, encoding.as_deref()),
         );
         drop((address, encoding));

@@ -2,10 +2,11 @@
 //!
 //! Not here: the spans themselves (`clinch_actor::trace`), sending them to a collector (`otlp`).
 
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use clinch_actor::trace::{self, Source};
+use clinch_client::Recent;
 use clinch_types::TraceContext;
 use opentelemetry::Context;
 use opentelemetry::trace::{
@@ -18,6 +19,13 @@ use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 struct OpenTelemetry(OnceLock<SdkTracer>);
 
 static OF_PROCESS: OpenTelemetry = OpenTelemetry(OnceLock::new());
+
+/// Spans whose `tracestate` is kept for their waits, and the bytes of one.
+const STATES_MAX: usize = 8192;
+const STATE_BYTES_MAX: usize = 512;
+
+/// By the id of the span. It is not in the context, which each call carries.
+static STATES: LazyLock<Recent<u64, Box<str>>> = LazyLock::new(|| Recent::new(STATES_MAX));
 
 /// Connects the spans of this process from now on.
 pub(crate) fn install() {
@@ -55,9 +63,16 @@ impl trace::Tracer for OpenTelemetry {
         // Fails if only the log has asked for the span.
         span.set_parent(parent).ok()?;
         let own = span.context().span().span_context().clone();
+        let span_id = u64::from_be_bytes(own.span_id().to_bytes());
+        if state.is_some() && own.is_sampled() {
+            let state = own.trace_state().header();
+            if state.len() <= STATE_BYTES_MAX {
+                STATES.insert(span_id, state.into());
+            }
+        }
         TraceContext::new(
             u128::from_be_bytes(own.trace_id().to_bytes()),
-            u64::from_be_bytes(own.span_id().to_bytes()),
+            span_id,
             own.trace_flags().to_u8(),
         )
     }
@@ -72,7 +87,8 @@ impl trace::Tracer for OpenTelemetry {
         let Some((began, ended)) = ended.and_then(|ended| Some((ended.checked_sub(took)?, ended))) else {
             return;
         };
-        let parent = Context::new().with_remote_span_context(remote(parent, TraceState::default()));
+        let state = STATES.get(&parent.span_id()).and_then(|state| state.parse().ok());
+        let parent = Context::new().with_remote_span_context(remote(parent, state.unwrap_or_default()));
         let builder = tracer.span_builder(name).with_start_time(began);
         builder
             .start_with_context(tracer, &parent)
