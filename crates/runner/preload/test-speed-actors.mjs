@@ -15,26 +15,49 @@ const REASSIGN = {
   set: (state) => (state.set = new Set(state.set)),
 };
 
-/** It does not read through a proxy. */
+/** It does not read through a proxy, and leaves out the keys of maps and the members of sets. */
 function proxiesIn(value) {
   if (types.isProxy(value)) return 1;
   if (typeof value !== "object" || value === null) return 0;
-  return (value instanceof Map || value instanceof Set ? [...value] : Object.values(value)).reduce((sum, part) => sum + proxiesIn(part), 0);
+  return (value instanceof Map ? [...value.values()] : Object.values(value)).reduce((sum, part) => sum + proxiesIn(part), 0);
+}
+
+async function findAfterSave(c, state = c.state) {
+  const [[item], list] = [state.list, REASSIGN.list(state)];
+  await c.saveState({ immediate: true });
+  return list.indexOf(item);
 }
 
 const reassigning = actor({
   createState: () => ({ list: [{ n: 1 }], object: { a: { n: 2 } }, nested: { inner: { a: {}, list: [{}] } }, map: new Map([[{ n: 3 }, { n: 4 }]]), set: new Set([{ n: 5 }]) }),
   createVars: () => ({}),
-  onStateChange: (c, state) => (c.vars.plain = state),
+  onStateChange: (c, state) => Object.assign(c.vars, { plain: state, length: c.state.list.length }),
+  onWebSocket(c, socket) {
+    socket.addEventListener("message", async () => socket.send(`${await findAfterSave(c)}`));
+    socket.send("open");
+  },
   actions: {
     read: (c) => JSON.stringify([c.state.list, c.state.object, c.state.nested, [...c.state.map], [...c.state.set]]),
     reassign: (c, kind) => void REASSIGN[kind](c.state),
     proxies: (c) => proxiesIn(c.vars.plain),
-    async findAfterSave(c) {
-      const [[item], list] = [c.state.list, REASSIGN.list(c.state)];
-      await c.saveState({ immediate: true });
-      return list.indexOf(item);
+    findAfterSave: (c) => findAfterSave(c),
+    startTimer(c) {
+      const { state } = c;
+      c.vars.found = delay(50).then(() => findAfterSave(c, state));
     },
+    foundByTimer: (c) => c.vars.found,
+    async findThroughOldReference(c) {
+      const { state } = c;
+      state.object.a.n++;
+      await c.saveState({ immediate: true });
+      return findAfterSave(c, state);
+    },
+    /** Both loops are at their first element until `endLoops`. */
+    beginLoops(c) {
+      c.vars.loops = [REASSIGN.set(c.state).values(), REASSIGN.map(c.state).keys()];
+      for (const loop of c.vars.loops) loop.next();
+    },
+    endLoops: (c) => c.vars.loops.flatMap((loop) => [...loop]).length,
   },
 });
 
@@ -55,6 +78,10 @@ const busy = actor({
       c.state.count += step - 1;
     },
     sleep: (c) => c.sleep(),
+    async overfillAfter(c, steps) {
+      await busy.config.actions.addAndSave(c, steps);
+      c.state.filler = "x".repeat(17 << 20);
+    },
   },
 });
 
@@ -62,9 +89,13 @@ const sendAll = (c, bodies) => Promise.allSettled(bodies.map((body) => c.queue.s
 
 const bulkSending = actor({
   queues: { jobs: queue() },
+  db: db(),
+  createVars: () => ({ generation: Math.random() }),
   options: { maxQueueSize: 40, maxQueueMessageSize: 1000 },
   actions: {
-    read: () => 0,
+    read: (c) => c.vars.generation,
+    sleep: (c) => c.sleep(),
+    forbidWrites: (c) => c.db.execute("PRAGMA query_only = 1"),
     sendAll: async (c, bodies) => (await sendAll(c, bodies)).map(({ reason }) => reason?.code ?? "sent"),
     takeAll: async (c) => (await c.queue.nextBatch({ count: 100, timeout: 0 })).map(({ body }) => body),
   },

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
-import { letProceed, open, staysAt } from "./test-clients.mjs";
+import { letProceed, next, open, rawSocket, staysAt } from "./test-clients.mjs";
 import { relay } from "./test-harness.mjs";
 
 const range = (length) => [...Array(length).keys()];
@@ -38,7 +38,7 @@ export const speed = {
   async "a reassigned value keeps no proxies"(key) {
     const { handle } = await open("reassigning", key);
     const before = await handle.read();
-    for (const kind of ["list", "object", "nested", "map", "set"]) {
+    for (const kind of ["list", "object", "nested", "map"]) {
       await handle.reassign(kind);
       assert.equal(await handle.proxies(), 0, kind);
     }
@@ -46,6 +46,25 @@ export const speed = {
   },
   async "a running call keeps its proxies"(key) {
     assert.equal(await (await open("reassigning", key)).handle.findAfterSave(), 0);
+  },
+  async "a running call keeps the proxies that it stores through an old reference"(key) {
+    assert.equal(await (await open("reassigning", key)).handle.findThroughOldReference(), 0);
+  },
+  async "a timer keeps its proxies"(key) {
+    const { handle } = await open("reassigning", key);
+    await handle.startTimer();
+    assert.equal(await handle.foundByTimer(), 0);
+  },
+  async "a listener keeps its proxies"(key) {
+    const socket = await rawSocket((await open("reassigning", key)).handle);
+    socket.send("find");
+    assert.equal((await next(socket, "message")).data, "0");
+    socket.close();
+  },
+  async "a loop over a reassigned set or map repeats nothing"(key) {
+    const { handle } = await open("reassigning", key);
+    await handle.beginLoops();
+    assert.equal(await handle.endLoops(), 0);
   },
 
   async "a quick save is one commit, also when RivetKit's copy catches up"(key) {
@@ -64,6 +83,13 @@ export const speed = {
     await handle.sleep();
     await staysAt(handle, 5);
   },
+  async "quick saves outlast a state that is refused"(key) {
+    const { handle } = await open("busy", key);
+    await assert.rejects(handle.overfillAfter([1, 1, 3]));
+    let count;
+    while ((count = await handle.read().catch(() => undefined)) === undefined) await delay(100);
+    assert.equal(count, 5);
+  },
 
   async "sends share a commit, and keep their order"(key) {
     const { handle, id } = await open("bulkSending", key);
@@ -75,6 +101,21 @@ export const speed = {
     const results = await handle.sendAll([...range(5), "x".repeat(1000), ...range(45).slice(5)]);
     assert.deepEqual(results, [...Array(5).fill("sent"), "message_too_large", ...Array(35).fill("sent"), ...Array(5).fill("full")]);
     assert.deepEqual(await handle.takeAll(), range(40));
+  },
+  async "a queue that is full at a wake refuses each send"(key) {
+    const { handle } = await open("bulkSending", key);
+    await handle.sendAll(range(40));
+    const first = await handle.read();
+    await handle.sleep();
+    while ((await handle.read().catch(() => first)) === first) await delay(100);
+    assert.deepEqual(await handle.sendAll(range(5)), Array(5).fill("full"));
+  },
+  async "sends to a database that is only for queries leave their actor running"(key) {
+    const { handle } = await open("bulkSending", key);
+    const first = await handle.read();
+    await handle.forbidWrites();
+    assert.ok(!(await handle.sendAll(range(5))).includes("sent"));
+    assert.equal(await handle.read(), first);
   },
   async "sends whose shared commit is refused are not answered"(key) {
     const { handle, id } = await open("bulkSending", key);

@@ -32,7 +32,6 @@ export class Attempt {
    */
   constructor({ gate }, beforeWrite) {
     this.beforeWrite = beforeWrite;
-    gate.authors.watch(gate.memory);
     gate.findChange();
     this.#gate = gate;
     this.#unsigned = gate.authors.unsigned;
@@ -62,24 +61,31 @@ export class Authors {
   /** Counts the changes that `run` has made. The history of a workflow has the steps of the first `recorded`. */
   ofRun = 0;
   recorded = 0;
+  /** Whether a timer or a listener has used the state since the last search. Nothing tells when such code ends. */
+  hasLateUse = false;
   #isSigned = false;
-  #isWatching = false;
 
   /** @param {boolean} differs Whether a search has found a change. */
   noteSearch(differs) {
     if (differs && !this.#isSigned) this.unsigned++;
-    this.#isSigned = false;
+    this.#isSigned = this.hasLateUse = false;
+  }
+
+  /** The running code reads `c.state` or changes it, so it may hold the proxies that are there. */
+  noteUse() {
+    const handler = handlers.getStore();
+    if (handler?.isRunning && handler.gate.authors === this) handler.lastUse = handler.gate.snapshot.searches;
+    else this.hasLateUse = true;
   }
 
   /** @param {Native} memory */
   watch(memory) {
-    if (this.#isWatching) return;
-    this.#isWatching = true;
     /** @param {Native} store Its first state is only the stored one, decoded. */
     const watchStore = (store) => store && onAssignment(store, "state", (_, old) => {
       this.#isSigned = true;
       if (old === undefined) return;
       noteChange();
+      this.noteUse();
       if (handlers.getStore()?.what === "run") this.ofRun++;
     });
     watchStore(memory.persistState);

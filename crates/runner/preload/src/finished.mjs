@@ -44,5 +44,5 @@ export async function shareCommit(gate, finished, state) {
   const [id, blob] = message ? [{ kind: "text", textValue: `${message.id}` }, { kind: "blob", blobValue: state }] : [{ kind: "null" }, { kind: "null" }];
   await sql.execute(ORDER, [receipts, id, blob]);
   // Its error goes to the program, and the save tells whether the database is lost.
-  await message?.complete().catch(() => {});
+  if (!gate.failure) await message?.complete().catch(() => {});
 }

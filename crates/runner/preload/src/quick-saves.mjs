@@ -58,6 +58,19 @@ export class QuickSaves {
     if (this.#isInPeriod) this.#startTimer();
   }
 
+  /**
+   * For a state that cannot be encoded. That may last until the actor stops, and RivetKit's last save must not find an older copy.
+   * @param {Native} ctx
+   * @param {unknown} error
+   * @returns {Promise<never>}
+   */
+  async catchUpAndThrow(ctx, error) {
+    const save = { state: this.ahead, connHibernation: [], connHibernationRemoved: [] };
+    // If the database is lost, it takes no older copy either.
+    if (save.state) await ctx.saveState(save).then(() => (this.ahead = undefined), () => {});
+    throw error;
+  }
+
   /** From here on, all saves go through RivetKit. */
   stop() {
     this.isAllowed = false;

@@ -78,15 +78,19 @@ export class SharedSends {
 
   /** @param {Native} queue */
   async #drain(queue) {
+    // Only a stored message shows that the database takes writes, and that RivetKit has counted its queue.
+    let hasStored = false;
     while (this.#waiting.length > 0) {
-      const batch = this.#waiting.splice(0, this.#nextSize(queue));
+      const batch = this.#waiting.splice(0, hasStored ? this.#nextSize(queue) : 1);
       try {
         if (batch.length > 1) await this.#begin(batch.length);
         const messages = [];
         for (const { send } of batch) messages.push(await send());
         if (batch.length > 1 && (await this.gate.database.native().execute(OPEN_BATCH)).rows.length > 0) throw new Error("their batch has not ended");
         for (const [at, { resolve }] of batch.entries()) resolve(messages[at]);
+        hasStored = true;
       } catch (error) {
+        hasStored = false;
         // RivetKit may count messages that are not stored.
         if (batch.length > 1) this.gate.fail(`its queue could not store messages (${error})`);
         for (const { reject } of [...batch, ...(batch.length > 1 ? this.#waiting.splice(0) : [])]) reject(error);

@@ -86,7 +86,7 @@ export class Snapshot {
     if (type === Object.prototype) this.#visitFields(value);
     else if (Array.isArray(value)) for (let i = 0; i < value.length; i++) this.#visitField(value, i);
     else if (value instanceof Map) this.#visitMap(value);
-    else if (value instanceof Set) this.#visitSet(value);
+    else if (value instanceof Set) for (const member of value) this.#visit(member);
     else if (value instanceof Date) this.#note(value.getTime());
     else if (types.isArrayBuffer(value)) this.#noteBytes(Buffer.from(value));
     else if (ArrayBuffer.isView(value)) this.#noteBytes(Buffer.from(value.buffer, value.byteOffset, value.byteLength));
@@ -116,36 +116,14 @@ export class Snapshot {
     this.#visit(plain);
   }
 
-  /** @param {Map<unknown, unknown>} map */
+  /** @param {Map<unknown, unknown>} map Its keys stay, as do the members of a set: an open loop would meet a new one again. */
   #visitMap(map) {
-    let hasProxyKey = false;
     for (const [key, value] of map) {
       const plain = this.#plain(value);
       if (!Object.is(plain, value)) map.set(key, plain);
-      hasProxyKey ||= !Object.is(this.#plain(key), key);
       this.#visit(key);
       this.#visit(plain);
     }
-    if (!hasProxyKey) return;
-    const entries = new Map([...map].map(([key, value]) => [this.#plain(key), value]));
-    // Two keys may stand for the same object.
-    if (entries.size < map.size) return;
-    map.clear();
-    for (const [key, value] of entries) map.set(key, value);
-  }
-
-  /** @param {Set<unknown>} set */
-  #visitSet(set) {
-    let hasProxy = false;
-    for (const member of set) {
-      hasProxy ||= !Object.is(this.#plain(member), member);
-      this.#visit(member);
-    }
-    if (!hasProxy) return;
-    const members = new Set([...set].map((member) => this.#plain(member)));
-    if (members.size < set.size) return;
-    set.clear();
-    for (const member of members) set.add(member);
   }
 
   /** @param {unknown} value Returns what may take its place. */

@@ -31,7 +31,6 @@ export const withStateLimit = ({ createState, getWorkflowHistory, onMigrate, ser
   onMigrate: !getWorkflowHistory ? onMigrate : async (error, payload) => {
     await onMigrate(error, payload);
     const gate = gateOf(payload.ctx);
-    gate.authors.watch(gate.memory);
     const [row] = payload.isNew ? [] : await query(gate, [SQL.get, OVERFILLED]);
     if (row) stepErrors.set(gate, row[0]);
   },
@@ -79,7 +78,8 @@ export function wrapState({ prototype }) {
     get() {
       const handler = handlers.getStore();
       throwStepError(handler);
-      if (handler) handler.lastUse = handler.gate.snapshot.searches;
+      // That hook follows each change, mostly after the end of its call.
+      if (handler && !handler.gate.memory.persistState?.isInOnStateChange) handler.gate.authors.noteUse();
       return get.call(this);
     },
     set(value) {
