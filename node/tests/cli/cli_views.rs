@@ -34,6 +34,37 @@ fn files(nodes: &Nodes, node: u16) -> Vec<PathBuf> {
     files.map(|file| file.unwrap().path()).collect()
 }
 
+/// Needs the view `counts`.
+fn mistakes_are_named(nodes: &Nodes) {
+    let gateway = nodes.gateway(1);
+    for (line, sql, code, said) in [
+        ("views create counts counter", None, 1, "clinch views rm counts"),
+        ("views create other counter --index cuont", None, 2, "choose from"),
+        ("views rm other", None, 1, "view.not_found"),
+        (
+            "views sql",
+            Some("SELECT \"cuont\" FROM counts"),
+            1,
+            "no such column",
+        ),
+        ("views sql", Some("SELECT * FROM cuonts"), 1, "no such table"),
+        ("views sql", Some("DELETE FROM counts"), 1, "not a SELECT"),
+        ("views sql", Some("SELECT zeroblob(2000000)"), 1, "LIMIT"),
+    ] {
+        let error = failure_of(&words(&gateway, line, sql), code);
+        assert!(error.contains(said), "{line}: {error}");
+    }
+    let unknown = json!({ "name": "counter", "index": ["count"] });
+    assert_eq!(send(nodes, 1, "PUT", "/views/other", &unknown).0, 400);
+
+    let misspelt = json!({ "name": "counter", "where": ["cuont>1"] });
+    let (status, answer) = send(nodes, 1, "PUT", "/views/other", &misspelt);
+    assert!(
+        status == 400 && answer.to_string().contains("`cuont>1`"),
+        "{answer}"
+    );
+}
+
 #[test]
 fn views_are_created_joined_searched_and_removed_and_mistakes_are_named() {
     let nodes = Nodes::new();
@@ -103,32 +134,7 @@ fn views_are_created_joined_searched_and_removed_and_mistakes_are_named() {
     );
     nodes.wait_for(1, "/metrics", 200, "clinch_view_unreadable_actors 0");
 
-    for (line, sql, code, said) in [
-        ("views create counts counter", None, 1, "clinch views rm counts"),
-        ("views create other counter --index cuont", None, 2, "choose from"),
-        ("views rm other", None, 1, "view.not_found"),
-        (
-            "views sql",
-            Some("SELECT \"cuont\" FROM counts"),
-            1,
-            "no such column",
-        ),
-        ("views sql", Some("SELECT * FROM cuonts"), 1, "no such table"),
-        ("views sql", Some("DELETE FROM counts"), 1, "not a SELECT"),
-        ("views sql", Some("SELECT zeroblob(2000000)"), 1, "LIMIT"),
-    ] {
-        let error = failure_of(&words(&gateway, line, sql), code);
-        assert!(error.contains(said), "{line}: {error}");
-    }
-    let unknown = json!({ "name": "counter", "index": ["count"] });
-    assert_eq!(send(&nodes, 1, "PUT", "/views/other", &unknown).0, 400);
-
-    let misspelt = json!({ "name": "counter", "where": ["cuont>1"] });
-    let (status, answer) = send(&nodes, 1, "PUT", "/views/other", &misspelt);
-    assert!(
-        status == 400 && answer.to_string().contains("`cuont>1`"),
-        "{answer}"
-    );
+    mistakes_are_named(&nodes);
 
     run("views rm large");
     failure_of(&words(&gateway, "views sql", Some("SELECT * FROM large")), 1);
