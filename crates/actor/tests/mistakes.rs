@@ -142,11 +142,14 @@ fn newest(folder: &Path, name: &str) -> Vec<PathBuf> {
 }
 
 /// The errors without what changes with each release of a library: line numbers in its code, the width that they need, and the number
-/// of its types.
+/// of its types. With `schemars`, which has the names of serde's traits too, the compiler prints their paths, and notes about their length.
 fn normal(errors: &str) -> String {
+    let errors = errors.replace("_::_serde::", "");
+    let is_about_length =
+        |line: &&str| line.contains("full name for the type") || line.contains("full type name");
     let mut lines = Vec::new();
     let (mut is_library, mut margin) = (false, 4);
-    for line in errors.lines() {
+    for line in errors.lines().filter(|line| !is_about_length(line)) {
         let text = line.trim_start();
         let code = text.trim_start_matches(|c: char| c.is_ascii_digit());
         let number = &text[..text.len() - code.len()];

@@ -97,8 +97,12 @@ fn every_command_of_the_guides_has_the_flags_and_takes_the_values_that_are_shown
     let commands = shown.iter().filter_map(|code| code.strip_prefix("clinch "));
     assert!(commands.clone().count() > 30);
     for command in commands {
-        let words = command
+        // `--sql` would take the `--help` below for its statement.
+        let (before, sql) = command.split_once(" --sql '").unwrap_or((command, ""));
+        let sql = sql.split_once('\'').map(|(sql, _)| ["--sql", sql]);
+        let words = before
             .split_whitespace()
+            .chain(sql.into_iter().flatten())
             .take_while(|word| !matches!(*word, "#" | "|" | ">" | "--"))
             // A quoted value with blanks.
             .take_while(|word| word.matches('\'').count() != 1);
