@@ -144,7 +144,9 @@ fn newest(folder: &Path, name: &str) -> Vec<PathBuf> {
 /// The errors without what changes with each release of a library: line numbers in its code, the width that they need, and the number
 /// of its types. With `schemars`, which has the names of serde's traits too, the compiler prints their paths, and notes about their length.
 fn normal(errors: &str) -> String {
-    let errors = errors.replace("_::_serde::", "");
+    let by_path = "`Plan: DeserializeOwned` or `Plan: Deserialize<'de>`";
+    let by_name = "`Plan: Deserialize<'de>` or `Plan: DeserializeOwned`";
+    let errors = errors.replace("_::_serde::", "").replace(by_path, by_name);
     let is_about_length =
         |line: &&str| line.contains("full name for the type") || line.contains("full type name");
     let mut lines = Vec::new();
