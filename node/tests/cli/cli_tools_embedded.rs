@@ -43,6 +43,21 @@ fn faults_pass_a_deploy_with_only_own_routes_and_catch_an_item_that_is_added_twi
 }
 
 #[test]
+fn program_with_a_data_directory_of_its_own_starts_no_node_under_faults() {
+    let dir = tempfile::tempdir().unwrap();
+    let output = Command::new(app())
+        .env("TMPDIR", dir.path())
+        .env("CLINCH_FAULTS_CONFIG", dir.path().join("node-1/clinch.toml"))
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        !output.status.success() && said.contains("may have real data"),
+        "{said}"
+    );
+}
+
+#[test]
 fn bench_creates_actors_with_their_input_and_gives_a_url_no_token() {
     let nodes = Nodes::new();
     let _node = nodes.start(1, "cluster.replicas = 1");

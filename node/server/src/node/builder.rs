@@ -15,7 +15,7 @@ use super::runners::ExampleActors;
 use crate::api::auth::Tokens;
 use crate::api::starting::Starting;
 use crate::config::NodeConfig;
-use crate::config::file::Settings;
+use crate::config::file::{Settings, keep_to_faults};
 use crate::config::tuning::Tuning;
 use crate::control::Barred;
 use crate::health::AgreedClock;
@@ -123,6 +123,7 @@ impl NodeBuilder {
     /// When the configuration, the data directory, the certificates or the addresses are wrong, or when the cluster
     /// does not admit the node.
     pub async fn start(mut self) -> anyhow::Result<Node> {
+        keep_to_faults(&self.settings.node.data_dir)?;
         self.settings.tune(&self.tuning)?;
         if self.platform.store.is_none() {
             crate::memory::limit_statements(&self.settings.tuning);

@@ -30,6 +30,21 @@ pub use variables::{variables_help, warn_of_unread};
 /// The variable with the file that `clinch faults` has written for a node. A program's own file would name its real data and cluster.
 pub const FAULTS_CONFIG: &str = "CLINCH_FAULTS_CONFIG";
 
+/// Under `clinch faults`, refuses a data directory that is not of that run. The program or a variable may have put its real one back.
+pub(crate) fn keep_to_faults(data_dir: &Path) -> anyhow::Result<()> {
+    let file = std::env::var_os(FAULTS_CONFIG).map(PathBuf::from);
+    if let Some(folder) = file.as_deref().and_then(Path::parent) {
+        anyhow::ensure!(
+            data_dir.starts_with(folder),
+            "the data directory {} may have real data, and `clinch faults` runs this node only inside {}: while {FAULTS_CONFIG} is \
+             set, use the settings of `Settings::load`, and do not change their `data_dir` or set CLINCH_DATA_DIR",
+            data_dir.display(),
+            folder.display()
+        );
+    }
+    Ok(())
+}
+
 /// Parses `SECTION.SETTING=VALUE` of the command line to a table with one setting. A word needs no quotes.
 pub fn setting(text: &str) -> Result<Table, String> {
     let as_word = |error| {
