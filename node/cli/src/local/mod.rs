@@ -278,7 +278,7 @@ impl LocalCluster {
         process
             .signal(Signal::Kill)
             .with_context(|| format!("killing node {node}"))?;
-        process.wait().await;
+        process.wait_killed().await;
         Ok(at)
     }
 
@@ -297,7 +297,7 @@ impl LocalCluster {
                 .with_context(|| format!("killing node {node}"))?;
         }
         for (_, process) in running {
-            process.wait().await;
+            process.wait_killed().await;
         }
         Ok(at)
     }

@@ -18,6 +18,9 @@ use parking_lot::Mutex;
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
+/// How long the rest of a killed group may take to end. A process that nobody reaps stays in its group.
+const KILL_MAX: Duration = Duration::from_secs(2);
+
 /// The signals that a process can receive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Signal {
@@ -94,6 +97,8 @@ impl Process {
         *self.exit.borrow()
     }
 
+    /// Each signal but `Terminate` reaches its whole group, because the node may be the child of a script.
+    ///
     /// # Errors
     /// When the process has ended.
     #[expect(unsafe_code, reason = "the standard library only knows SIGKILL")]
@@ -107,9 +112,10 @@ impl Process {
         let child = self.child.lock();
         let pid = child.id().and_then(|pid| libc::pid_t::try_from(pid).ok());
         let pid = pid.ok_or_else(|| io::Error::other("the process has ended"))?;
+        let target = if signal == Signal::Terminate { pid } else { -pid };
         // SAFETY: `kill` takes two integers and touches no memory. The process is not reaped while the lock is held, so
         // no other process can have this id.
-        match unsafe { libc::kill(pid, number) } {
+        match unsafe { libc::kill(target, number) } {
             0 => Ok(()),
             _ => Err(io::Error::last_os_error()),
         }
@@ -122,6 +128,18 @@ impl Process {
             Ok(Some(status)) => status,
             // The watching task ends without a status only when the runtime stops, which also ends this future.
             Ok(None) | Err(_) => std::future::pending().await,
+        }
+    }
+
+    /// Waits for the end of all that [`Signal::Kill`] has reached.
+    pub(super) async fn wait_killed(&self) {
+        self.wait().await;
+        let _unless_unreaped = tokio::time::timeout(KILL_MAX, self.wait_group()).await;
+    }
+
+    async fn wait_group(&self) {
+        while self.signal_group(rustix::process::Signal::CONT) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
@@ -144,7 +162,7 @@ impl Process {
         self.signal_group(rustix::process::Signal::KILL);
     }
 
-    /// As [`Process::stop`], for all processes of its group.
+    /// Stops all processes of its group with `SIGTERM`, and kills them when `patience` ends.
     pub async fn stop_group(&self, patience: impl Future<Output = ()>) {
         use rustix::process::Signal;
         if self.exited().is_some() {
@@ -156,9 +174,7 @@ impl Process {
         let ended = async {
             self.wait().await;
             self.end_group();
-            while self.signal_group(Signal::CONT) {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
+            self.wait_group().await;
         };
         tokio::select! {
             biased;
@@ -170,19 +186,10 @@ impl Process {
         }
     }
 
-    /// Stops the process with `SIGTERM`, and kills it if it has not ended within `patience`.
+    /// As [`Process::stop_group`], and waits for the end of the process.
     pub(super) async fn stop(&self, patience: Duration) {
-        // A paused process would not handle the signal. An error means that the process has already ended.
-        let _ = self.signal(Signal::Resume);
-        let _ = self.signal(Signal::Terminate);
-        if tokio::time::timeout(patience, self.wait()).await.is_err() {
-            clinch_server::warn!(
-                pid = self.pid,
-                "a node did not stop within {patience:?}: killing it"
-            );
-            let _ = self.signal(Signal::Kill);
-            self.wait().await;
-        }
+        self.stop_group(tokio::time::sleep(patience)).await;
+        self.wait().await;
     }
 }
 
@@ -219,3 +226,34 @@ fn end_with_parent(command: &mut Command) {
 /// On other systems the children of a killed parent continue to run until the user stops them.
 #[cfg(not(target_os = "linux"))]
 fn end_with_parent(_command: &mut Command) {}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read as _;
+    use std::os::fd::OwnedFd;
+    use std::os::unix::net::UnixStream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn child_of_a_script_ends_with_a_kill_and_with_a_stop() {
+        for is_killed in [true, false] {
+            let (mut output, theirs) = UnixStream::pair().unwrap();
+            output.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+            let mut command = Command::new("sh");
+            command
+                .args(["-c", "sh -c 'echo; exec sleep 120'; true"])
+                .stdout(OwnedFd::from(theirs));
+            let process = Process::spawn(command).unwrap();
+            output.read_exact(&mut [0]).unwrap();
+            if is_killed {
+                process.signal(Signal::Kill).unwrap();
+                process.wait_killed().await;
+            } else {
+                process.stop(Duration::from_secs(5)).await;
+            }
+            // The output ends only with the child.
+            assert_eq!(output.read(&mut [0]).unwrap(), 0);
+        }
+    }
+}
