@@ -53,6 +53,11 @@ pub(crate) async fn answer(
     if request.headers().contains_key(token_headers::READ_ONLY) {
         return Err(no_hosted_reads().into());
     }
+    // RivetKit would take the body for JSON without arguments, and run the action.
+    if matches!(address.kind(), "action" | "queue") && call::plain_of(request.headers()).is_some() {
+        let message = "the encoding plain is only for actions of Rust actors, and this is a TypeScript actor: use json, cbor or bare";
+        return Err(HttpError::new("encoding", "invalid", message));
+    }
     pass(gateway, request, address, &hosted, None).await
 }
 

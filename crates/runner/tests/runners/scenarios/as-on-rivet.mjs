@@ -73,6 +73,13 @@ const scenariosOf = (version) => ({
 		}
 	},
 
+	async "the encoding plain is refused, because its arguments would be lost"({ cluster: { gateway } }) {
+		for (const inner of ["action/key", "queue/jobs"]) {
+			const { outcome } = await gateway.request("POST", gateway.path("thing", unique(), inner), { text: "a" }, { "x-rivet-encoding": "plain;text" });
+			assert.equal(outcome, "400 encoding.invalid", inner);
+		}
+	},
+
 	async "the state is shown with its Map, Set and BigInt"({ cluster: { gateway } }) {
 		const key = unique();
 		const after = (action) => gateway.call("thing", key, action).then(() => gateway.must("GET", gateway.path("thing", key, "inspector/state")));
