@@ -52,6 +52,15 @@ export default {
 		await ask("POST", `gateway/${id}/inspector/workflow/discard`, { name: "fulfil" });
 		await press("Retry", "Continue fulfil where it has stopped?");
 		await reaches("running", "approval");
+
+		// Another operator retries while the question is open.
+		await page.sees("Accepted.");
+		await ask("POST", `gateway/${id}/inspector/workflow/discard`, { name: "fulfil" });
+		await page.part("Workflows").getByRole("button", { name: "Retry" }).click();
+		await page.page.getByRole("dialog").waitFor();
+		for (const command of ["restart", "discard"]) await ask("POST", `gateway/${id}/inspector/workflow/${command}`, { name: "fulfil" });
+		await page.page.getByRole("dialog").getByRole("button", { name: "Retry" }).click();
+		await page.sees("the run has changed meanwhile");
 		await page.close();
 	},
 
@@ -214,6 +223,20 @@ export default {
 		await page.sees("1 removed.");
 		await queues.getByText("0 of at most").waitFor();
 		assert.equal((await ask("GET", `gateway/${id}/inspector/queue`)).body.size, 0);
+		await page.close();
+	},
+
+	async "a turn between the reading of the state and that of the turns is not missed"(browser) {
+		const id = await made("counter", "raced");
+		const page = await open(browser, `#/actor/${id}`);
+		await page.part("State").waitFor();
+		await page.page.route("**/summary", async (route) => {
+			const response = await route.fetch();
+			await ask("POST", `gateway/${id}/action/increment`, { args: [77] });
+			await route.fulfill({ response });
+		}, { times: 1 });
+		await page.page.getByRole("button", { name: "Refresh" }).click();
+		await page.page.waitForFunction(() => document.querySelector("textarea[aria-label=State]").value.includes("77"));
 		await page.close();
 	},
 

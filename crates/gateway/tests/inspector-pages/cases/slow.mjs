@@ -22,6 +22,7 @@ export default {
 		await page.confirm("Workflows", "Retry", "Continue deliver at ship? Finished steps do not run again.");
 		await statusOf(page, "done");
 		assert.deepEqual(JSON.parse(await page.part("State").getByLabel("State").inputValue()), { labels: 1 });
+		await page.isSound("continued");
 		await problemOf(overview, "late").first().waitFor({ state: "detached" });
 		await Promise.all([page.close(), overview.close()]);
 	}),
@@ -34,9 +35,10 @@ export default {
 		await statusOf(page, "parked");
 		await page.isSound("parked");
 		await page.confirm("Workflows", "Discard", "End deliver without undoing its steps?");
-		await statusOf(page, "cancelled");
-		await page.page.getByRole("link", { name: "Runs" }).click();
-		await page.sees("No such runs");
+		await statusOf(page, "failed");
+		await page.page.getByRole("link", { name: "Overview" }).click();
+		await problemOf(page, "default: discarded").getByText("Note").waitFor();
+		await page.sees("Healthy");
 		await page.close();
 	}),
 

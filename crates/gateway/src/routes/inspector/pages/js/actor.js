@@ -64,7 +64,7 @@ export async function actorPage(route) {
 	const list = `#/actors?${queryOf({ namespace, name: info.name })}`;
 	// The summary of a TypeScript actor has no status.
 	const isRust = first.status !== undefined;
-	let [last, watchedUntil, lastCall] = [first, 0, 0];
+	let [last, watchedUntil, lastCall, isBehind] = [first, 0, 0, false];
 	const [status, notes, read, page] = [el("span"), el("div", { class: "rows" }), el("span"), el("div")];
 
 	/** @type {import("./types.js").Inspected} */
@@ -118,7 +118,8 @@ export async function actorPage(route) {
 		info = now;
 		if (info.name) showStatus(info.status);
 		const isDue = !isRust && numberOf(last.schedules?.next?.[0]?.dueMs) < Date.now();
-		if ((await readWork()) || (isDue && info.status === "running")) return actor.refresh();
+		isBehind = (await readWork()) || isBehind || (isDue && info.status === "running");
+		if (isBehind) return actor.refresh().then(() => void (isBehind = false));
 		if (!isRust && info.status === "running" && Date.now() < watchedUntil) return show(await ask(`${path}/summary`));
 		await Promise.all([failed, ...timed].map((part) => part.update(last)));
 	}
@@ -133,7 +134,9 @@ export async function actorPage(route) {
 	const unlessGone = (error) => (hasCode(error, "actor.not_found") ? destroyed() : Promise.reject(error));
 
 	watchedUntil = Date.now() + WATCH_MS;
-	await Promise.all([show(first), readWork().catch(() => {})]);
+	await readWork().catch(() => {});
+	// The summary must not be older than the turns that the page has seen.
+	await show(isRust ? await ask(`${path}/summary`) : first);
 	const { mark, trouble } = live(EVERY_MS, { ...route, signal: AbortSignal.any([route.signal, alive.signal]) }, () => follow().catch(unlessGone));
 	const [refresh, said] = [el("button", { type: "button" }, "Refresh"), outcome()];
 	refresh.addEventListener("click", () => during(refresh, said, () => actor.refresh().catch(unlessGone)));

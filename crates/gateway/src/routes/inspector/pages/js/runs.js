@@ -40,13 +40,14 @@ async function nextRuns(namespace, status, cursor, signal) {
 }
 
 /**
- * What the overview says of a run. One that its own code has refused, with `Error::user` or a `UserError`, is no incident.
+ * What the overview says of a run. One that was discarded, or that its own code has refused with `Error::user` or a `UserError`, is no incident.
  * @param {any} run
  * @returns {[Problem["level"], string]}
  */
 function findingOf({ status, error }) {
 	if (status === "unreadable") return ["notice", "could not be read"];
 	if (status === "parked") return ["warning", "parked"];
+	if (error?.startsWith("workflow.discarded")) return ["notice", "discarded"];
 	return error?.startsWith("user.") ? ["notice", "refused by the application"] : ["warning", "failed"];
 }
 

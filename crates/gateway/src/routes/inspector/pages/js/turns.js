@@ -77,22 +77,29 @@ export function turnsPart({ path }) {
 	let known = new Map();
 	// Otherwise the page would wake an actor because it has fallen asleep.
 	const newest = () => [...known].findLast(([, turn]) => !["on_sleep", "on_wake"].includes(turn.name))?.[0];
+	/** @type {string | undefined} */
+	let reported;
 
-	/** Reads the turns again. Returns whether there is a new one, other than those of waking and falling asleep. */
-	async function read() {
-		const before = newest();
+	async function load() {
 		for (const span of spansIn((await ask(`${path}/traces`)).otlp)) if (span.name !== OWN) known.set(`${span.spanId} ${span.startTimeUnixNano}`, turnOf(span));
 		known = new Map([...known].sort(([, a], [, b]) => a.began - b.began).slice(-KEPT));
 		const turns = [...known.values()];
 		const legend = el("ul", { class: "legend", "aria-label": "Phases of a turn" }, PHASES.map(([phase, word]) => el("li", { class: `key ${phase}` }, word)));
 		patch(hint, turns.length > 0 && counted(turns.length, "turn"));
 		patch(place, turns.length ? [strip(turns), rows(turns.slice(-ROWS).reverse()), legend] : empty("No recent turns", "An owner remembers the latest turns of its shard. New ones appear here."));
-		return newest() !== before;
+	}
+
+	/** Reads the turns. Returns whether one is new since its last call. `update` does not count, because its summary is older than its turns. */
+	async function read() {
+		await load();
+		const before = reported;
+		reported = newest();
+		return reported !== before;
 	}
 
 	return {
 		card: card("Recent turns", hint, place),
 		read,
-		update: () => read().then(() => {}, (error) => patch(place, empty("The turns cannot be read", messageOf(error)))),
+		update: () => load().catch((error) => patch(place, empty("The turns cannot be read", messageOf(error)))),
 	};
 }

@@ -59,5 +59,5 @@ export async function viewsPage(route) {
 	};
 	const filter = el("form", { class: "filter", submit }, el("label", {}, "Namespace", space), el("button", {}, "Show"));
 	const { mark, trouble } = live(EVERY_MS, route, read);
-	return [heading("Views", el("span", { class: "end" }, mark)), trouble, el("div", { class: "rows" }, card("Views", hint, filter, list), query)];
+	return [heading("Views", el("span", { class: "end" }, mark)), trouble, el("div", { class: "rows" }, card("Views", hint, el("div", { class: "rows" }, filter, list)), query)];
 }

@@ -2,7 +2,7 @@
 
 import { during, outcome, sure } from "./controls.js";
 import { bar, card, el, empty, facts, faint, numbers, optional, pill, table } from "./dom.js";
-import { duration, listed, plain, time } from "./format.js";
+import { counted, duration, listed, plain, time } from "./format.js";
 import { ask } from "./gateway.js";
 
 /** @type {Record<string, string>} */
@@ -66,7 +66,8 @@ function retryOf(name, plan) {
 	if (!plan.whyNewRun) return ["resume", continuing(name, plan.failed) + late];
 	const more = plan.repeated.length + plan.omitted - NAMED_MAX;
 	const steps = plan.repeated.length ? ` These steps run again: ${plan.repeated.slice(0, NAMED_MAX).join(", ")}${more > 0 ? `, and ${more} more` : ""}.` : "";
-	return ["restart", `${name} cannot continue: ${plan.whyNewRun}. Start a new run, with new automatic keys?${steps}`];
+	const lost = plan.messages ? ` It does not get the ${counted(plan.messages, "message")} that the failed run has taken.` : "";
+	return ["restart", `${name} cannot continue: ${plan.whyNewRun}. Start a new run, with new automatic keys?${lost}${steps}`];
 }
 
 /**
@@ -90,8 +91,11 @@ export function workflowsPart({ path, managed, isRust, refresh }) {
 	function button(name, command, label, question) {
 		const made = el("button", { type: "button", class: question && "danger" }, label);
 		made.addEventListener("click", () => during(made, said, async () => {
-			const [sent, asked] = command === "retry" ? (isRust ? retryOf : hostedRetryOf)(name, (await send(name, "plan")).plan) : [command, question];
+			const planned = async () => (command === "retry" ? (await send(name, "plan")).plan : null);
+			const plan = await planned();
+			const [sent, asked] = command === "retry" ? (isRust ? retryOf : hostedRetryOf)(name, plan) : [command, question];
 			if (asked && !(await sure(asked, label))) return "";
+			if (plan && JSON.stringify(await planned()) !== JSON.stringify(plan)) throw new Error("Nothing was changed, because the run has changed meanwhile. Look at it again.");
 			const { changed } = await send(name, sent);
 			await refresh();
 			return changed ? "Accepted." : `There is nothing to ${command}.`;
