@@ -139,6 +139,7 @@ pub(crate) fn faults(folder: &str, load: &str, more: &[&str]) -> (i32, Value, St
 }
 
 #[test]
+#[ignore = "a soak"]
 fn faults_pass_the_bank_and_catch_a_payment_that_is_repeated_without_its_key() {
     let bank = program().with_file_name("examples").join("bank");
     let bank = bank.to_str().unwrap();

@@ -21,7 +21,7 @@ import { stopSharedRunner } from "./lib/runner.mjs";
 
 const isSlow = process.argv[2] === "--slow";
 const only = process.argv[isSlow ? 3 : 2] ?? "";
-const cases = isSlow ? slow : { ...code, ...actors, ...finding, ...typescript, ...failedWork, ...tokens, ...origins, ...views, ...overview };
+const cases = isSlow ? { ...finding, ...typescript, ...slow } : { ...code, ...actors, ...failedWork, ...tokens, ...origins, ...views, ...overview };
 const stop = await guardedNode();
 let passed = 0;
 let failed = 0;
