@@ -97,12 +97,15 @@ fn every_command_of_the_guides_has_the_flags_and_takes_the_values_that_are_shown
     let commands = shown.iter().filter_map(|code| code.strip_prefix("clinch "));
     assert!(commands.clone().count() > 30);
     for command in commands {
-        // `--sql` would take the `--help` below for its statement.
-        let (before, sql) = command.split_once(" --sql '").unwrap_or((command, ""));
-        let sql = sql.split_once('\'').map(|(sql, _)| ["--sql", sql]);
-        let words = before
+        // These flags would take the `--help` below for their value.
+        let quoted = ["--sql", "--args"].into_iter().find_map(|flag| {
+            let (before, rest) = command.split_once(&format!(" {flag} '"))?;
+            Some((before, [flag, rest.split_once('\'')?.0]))
+        });
+        let words = quoted
+            .map_or(command, |(before, _)| before)
             .split_whitespace()
-            .chain(sql.into_iter().flatten())
+            .chain(quoted.into_iter().flat_map(|(_, words)| words))
             .take_while(|word| !matches!(*word, "#" | "|" | ">" | "--"))
             // A quoted value with blanks.
             .take_while(|word| word.matches('\'').count() != 1);
