@@ -1,4 +1,4 @@
-//! Verifies a large state store while its replicas already vote and follow. See decision 156.
+//! Verifies a large state store while its replicas already vote and follow. See decision 090.
 //!
 //! Invariant: until the store has passed, nothing is written to it, no entry is purged, and no shard can be read. So damage cannot spread,
 //! and is repaired from the same data as if it had been found before.
