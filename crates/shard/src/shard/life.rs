@@ -31,8 +31,13 @@ use crate::store::states::{self, Patched, StateError};
 use crate::{Activation, PendingCall, Release, Running, Work};
 
 impl Shard {
-    /// Continues actors whose next turn waits for room in the batch being filled.
+    /// Ends the turns, and continues the actors, that wait for room in the batch being filled.
     pub(super) fn resume(&mut self) {
+        while !self.commit.full()
+            && let Some(ended) = self.without_room.pop_front()
+        {
+            self.ended(ended);
+        }
         while !self.commit.full()
             && let Some(id) = self.actors.next_stalled()
         {

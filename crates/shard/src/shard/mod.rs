@@ -36,6 +36,7 @@ pub(crate) mod unpatching;
 pub(crate) mod wind_down;
 mod write_back;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use clinch_actor::{ActorType, Error};
@@ -75,7 +76,7 @@ use crate::sends::outbox::Outbox;
 use crate::split::splitting::SplitState;
 use crate::store::commit::Commit;
 use crate::store::purges::Purges;
-use crate::{Context, Fault, PendingCall, Provisional, Release, Work};
+use crate::{Context, Ended, Fault, PendingCall, Provisional, Release, Work};
 
 /// The shard of one epoch.
 pub struct Shard {
@@ -91,6 +92,8 @@ pub struct Shard {
     actors: Actors,
     /// Shared and interleaved turns in progress.
     reading: FxHashMap<u64, Reading>,
+    /// Turns that have ended in place, and wait for a batch with room for their effects.
+    without_room: VecDeque<Ended>,
     crashed_turns: CrashedTurns,
     long_actions: LongActions,
     slices: Slices,
@@ -150,6 +153,7 @@ impl Shard {
             calls: Calls::default(),
             actors: Actors::default(),
             reading: FxHashMap::default(),
+            without_room: VecDeque::new(),
             crashed_turns: CrashedTurns::default(),
             long_actions: LongActions::default(),
             slices: Slices::default(),

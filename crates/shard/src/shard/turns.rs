@@ -343,6 +343,10 @@ impl Shard {
             future = Box::pin(future.inspect(move |_| preload::effects(&store, &turn)));
         }
         match self.run_first(&turn, future) {
+            // Creations, wakes and destructions begin also while the batch is full.
+            Ok(outcome) if self.commit.is_crowded() => {
+                self.without_room.push_back(Ended::Exclusive { id, number, outcome });
+            }
             Ok(outcome) => self.end_exclusive(id, number, outcome, true),
             Err(rest) => {
                 self.diagnostics.running.began(number, &turn);

@@ -30,6 +30,8 @@ use crate::{EventBatch, Fault, PendingCall, ProposerConfig, Provisional, Release
 const WRITE_COST: usize = 16;
 /// Longest entry. One append must fit into a frame, together with its header.
 const BATCH_MAX: usize = limits::FRAME_MAX - (64 << 10);
+/// Bytes from which the largest turn may not fit into a batch any more. It has up to 14 MiB: its state, connections, effects and answer.
+const CROWDED: usize = 1 << 20;
 /// Answers without effects that usually leave together. Growing their list would copy them several times.
 const READS_USUAL: usize = 16;
 
@@ -394,7 +396,13 @@ impl Commit {
     /// Whether the batch being filled is full. Without writes it never is, because only a batch with writes is proposed.
     pub(crate) fn full(&self) -> bool {
         let (turns, bytes) = (self.pending.turns, self.pending.bytes);
-        self.has_pending() && (turns >= self.config.batch_turns_max || bytes >= self.config.batch_bytes_max)
+        let bytes_max = self.config.batch_bytes_max.min(CROWDED);
+        self.has_pending() && (turns >= self.config.batch_turns_max || bytes >= bytes_max)
+    }
+
+    /// Whether one more turn could make the batch being filled too long. Such a batch is also full.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.pending.bytes >= CROWDED
     }
 
     /// Whether the batch being filled is longer than a follower can receive. The limits of turns prevent that. This check is a

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct ProposerConfig {
     /// Most turns in one entry. Default: 512.
     pub batch_turns_max: usize,
-    /// Bytes at which an entry is full. One large turn may exceed it. Default: 256 KiB.
+    /// Bytes at which an entry is full. One large turn may exceed it. More than 1 MiB counts as 1 MiB. Default: 256 KiB.
     pub batch_bytes_max: usize,
     /// Most calls that may wait for a shard. Default: 16,384.
     pub queue_max: usize,
