@@ -14,6 +14,7 @@ pub const OFF_BEFORE_NEWEST: &[&str] = &[
     "keys of steps from all their inputs",
     "answers of steps beyond 24 hours",
     "refusal of used ids of runs",
+    "destructions that go on after a failover during their hook",
     "scoped tokens that name actions or are read-only",
     "stored subjects of connections",
     "erasing of overwritten values from backups",

@@ -49,6 +49,10 @@ pub struct ScheduleEntry {
 }
 
 impl ScheduleEntry {
+    /// The action of the schedule [`ScheduleId::DESTROY`].
+    #[doc(hidden)]
+    pub const DESTROY: &str = "$destroy";
+
     /// A schedule that fires once.
     pub fn once(id: ScheduleId, due: WallMs, action: String, args: Bytes) -> Self {
         Self {
@@ -65,6 +69,10 @@ impl ScheduleEntry {
 }
 
 impl ScheduleId {
+    /// The id of the schedule that an actor has between the commit of `c.destroy()` and the end of `on_destroy`.
+    #[doc(hidden)]
+    pub const DESTROY: Self = Self(u128::from_be_bytes(*b"clinch:destroyed"));
+
     /// The id of the repeated schedule with this name. It is the same in every turn, so setting the schedule again
     /// replaces it.
     pub fn of_name(name: &str) -> Self {

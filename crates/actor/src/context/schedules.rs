@@ -58,7 +58,7 @@ impl<'a> Schedules<'a> {
             }
         });
         let mut all: Vec<_> = all.into_values().collect();
-        all.retain(|entry| !crate::is_workflow_action(&entry.action));
+        all.retain(|entry| !crate::is_workflow_action(&entry.action) && entry.id != ScheduleId::DESTROY);
         all.sort_by_key(|entry| (entry.due, entry.id));
         Ok(all)
     }

@@ -270,7 +270,7 @@ impl Calls {
         if request.seq == 0 {
             return;
         }
-        self.reply_stored(commit, request);
+        let is_again = self.reply_stored(commit, request);
         if let Some(content) = CallNames::content_in(request) {
             let answer = Some(Ok(reply.output.clone()));
             return self.named.store(commit, content, (reply.meta, answer), now);
@@ -287,7 +287,7 @@ impl Calls {
         match codec::encode(&record) {
             Ok(bytes) => {
                 // An idempotency key of the user may have an older record, whose window has passed. This one replaces it.
-                let write = if long {
+                let write = if long || is_again {
                     Write::Put(bytes.into())
                 } else {
                     Write::PutFresh(bytes.into())
@@ -298,6 +298,20 @@ impl Calls {
             }
             // Cannot happen: replies are smaller than the limit of the codec.
             Err(error) => commit.fail(format!("a dedup record cannot be encoded: {error}")),
+        }
+    }
+
+    /// As [`Calls::record`], for an answer that leaves with a later batch, and is then recorded again.
+    pub(crate) fn record_early(
+        &mut self,
+        commit: &mut Commit,
+        request: (RequestId, bool),
+        reply: &CallReply,
+        now: WallMs,
+    ) {
+        if request.0.seq > 0 {
+            self.unfinished.add(request.0);
+            self.record(commit, request, reply, now);
         }
     }
 

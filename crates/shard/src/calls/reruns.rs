@@ -191,17 +191,18 @@ impl Calls {
         }
     }
 
-    /// Notes that the batch being filled gets the reply of a request.
-    pub(super) fn reply_stored(&mut self, commit: &mut Commit, id: RequestId) {
-        if let Some(request) = self.unfinished.get_mut(id) {
-            request.is_answer_stored = true;
-            if request.provisional == Provisional::Stored
-                && CallNames::content_in(id).is_none()
-                && !self.keyed.has(id)
-            {
-                commit.delete(keys::rejection(id));
-            }
+    /// Notes that the batch being filled gets the reply of a request. Returns whether an answer was stored before.
+    pub(super) fn reply_stored(&mut self, commit: &mut Commit, id: RequestId) -> bool {
+        let Some(request) = self.unfinished.get_mut(id) else {
+            return false;
+        };
+        if request.provisional == Provisional::Stored
+            && CallNames::content_in(id).is_none()
+            && !self.keyed.has(id)
+        {
+            commit.delete(keys::rejection(id));
         }
+        std::mem::replace(&mut request.is_answer_stored, true)
     }
 
     /// The actor of a call, if this result must be stored although its turn has written nothing here.

@@ -404,7 +404,9 @@ impl Activation {
                     _
                 ))
             );
-            !(coming_or_going || busy.stopping || busy.asleep)
+            let goes_next =
+                matches!(busy.queue.front(), Some(Work::Fire { id, .. }) if *id == ScheduleId::DESTROY);
+            !(coming_or_going || goes_next || busy.stopping || busy.asleep)
         })
     }
 

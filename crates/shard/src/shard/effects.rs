@@ -13,6 +13,7 @@ use clinch_types::{ActorId, CallReply, Version, codec, fp, planted};
 use tokio::sync::oneshot;
 
 use super::Shard;
+use super::destruction::Destruction;
 use super::turns::TurnFor;
 use crate::crashes::notes::RunningTurn;
 use crate::crashes::signal_handler;
@@ -88,7 +89,7 @@ impl Shard {
                 self.connections().open_conn(id, seat);
                 self.write_turn(id, left, Some((call, Vec::new())));
                 if destroy {
-                    self.start_destroy(id, None, Vec::new());
+                    Destruction(self).after_turn(id, None, Vec::new());
                 }
             }
             Running::Disconnect { call, conn } => {
@@ -96,7 +97,7 @@ impl Shard {
                 self.connections().drop_conn(conn, call.is_some());
                 self.write_turn(id, left, call.map(|call| (call, Vec::new())));
                 if destroy {
-                    self.start_destroy(id, None, Vec::new());
+                    Destruction(self).after_turn(id, None, Vec::new());
                 }
             }
             Running::Guard { call, then } => {
@@ -113,7 +114,7 @@ impl Shard {
                     .advance(&mut self.commit, id, &entry, RunOutcome::Done, now);
                 self.write_turn(id, left, None);
                 if destroy {
-                    self.start_destroy(id, None, Vec::new());
+                    Destruction(self).after_turn(id, None, Vec::new());
                 }
             }
             Running::Sleep => {
@@ -230,13 +231,15 @@ impl Shard {
         self.commit.check_kv(id, kv_max, &effects.kv)
     }
 
-    fn commit_action(&mut self, id: ActorId, call: PendingCall, left: TurnResult, output: Vec<u8>) {
-        if left.effects.destroy {
+    fn commit_action(&mut self, id: ActorId, call: PendingCall, mut left: TurnResult, output: Vec<u8>) {
+        if std::mem::take(&mut left.effects.destroy) {
             // The other effects are committed before the end of the actor. The answer leaves when the destruction is committed.
-            if left.must_write() {
-                self.write_turn(id, left, None);
-            }
-            return self.start_destroy(id, Some(call), output);
+            let may_run_again = !left.must_write();
+            self.write_turn(id, left, None);
+            return match may_run_again {
+                true => self.start_destroy(id, Some(call), output, None),
+                false => Destruction(self).after_turn(id, Some(call), output),
+            };
         }
         if left.effects.sleep
             && let Some(activation) = self.actors.get_mut(&id)
@@ -505,7 +508,7 @@ impl Shard {
         self.commit.end_with(id, release);
         self.begin_spawns(id, turn, true);
         if destroy {
-            self.start_destroy(id, None, Vec::new());
+            Destruction(self).after_turn(id, None, Vec::new());
         }
         true
     }

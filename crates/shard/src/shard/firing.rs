@@ -14,6 +14,7 @@ use clinch_types::{ActorId, WallMs, limit, planted};
 use tokio::time::Instant;
 
 use super::Shard;
+use super::destruction::Destruction;
 use super::turns::TurnFor;
 use super::wind_down::WindDown;
 use crate::diagnostics::misreads::{Misread, shortened};
@@ -126,7 +127,7 @@ impl Shard {
     /// Runs a schedule's action as a turn.
     pub(super) fn start_fire(&mut self, id: ActorId, schedule: ScheduleId, due: WallMs) {
         let now = self.context.clock.wall();
-        if now < due && !planted!("schedule-early") {
+        if now < due && schedule != ScheduleId::DESTROY && !planted!("schedule-early") {
             // The clock was set back while the schedule waited for its turn.
             return self.schedules.put_back(due, id, schedule);
         }
@@ -147,6 +148,9 @@ impl Shard {
                 ));
             }
         };
+        if schedule == ScheduleId::DESTROY {
+            return Destruction(self).resume(id, &entry);
+        }
         let Some(activation) = self.actors.get(&id) else {
             return;
         };

@@ -17,6 +17,7 @@ use clinch_types::{ActorId, CallError, CallOp, RequestId, Target, Version, fp, p
 use tokio::time::Instant;
 
 use super::Shard;
+use super::destruction::Destruction;
 use super::repair::Repair;
 use super::turns::TurnFor;
 use crate::diagnostics::misreads::Misread;
@@ -71,6 +72,7 @@ impl Shard {
         source: Option<Source>,
     ) -> std::io::Result<()> {
         self.load_actor(id, record)?;
+        Destruction(self).queue_note(id)?;
         let Some(activation) = self.actors.get_mut(&id) else {
             return Ok(());
         };
@@ -285,8 +287,14 @@ impl Shard {
         Some(actor)
     }
 
-    /// Destroys an actor. `on_destroy` runs first, while the state still exists.
-    pub(super) fn start_destroy(&mut self, id: ActorId, call: Option<PendingCall>, output: Vec<u8>) {
+    /// Destroys an actor. `on_destroy` runs first, while the state still exists. `begun_by` is the request for which an earlier owner ran it.
+    pub(super) fn start_destroy(
+        &mut self,
+        id: ActorId,
+        call: Option<PendingCall>,
+        output: Vec<u8>,
+        begun_by: Option<RequestId>,
+    ) {
         let Some(activation) = self.actors.get_mut(&id) else {
             return;
         };
@@ -308,9 +316,9 @@ impl Shard {
             ..TurnFor::new("on_destroy", began, deadline)
         };
         let Some(turn) = self.turn(id, init) else { return };
-        if let Some(call) = &call {
+        if let Some(request) = call.as_ref().map(|call| call.request).or(begun_by) {
             // The same call may have created the actor, and then its retry draws another id.
-            turn.set_rerun_by(call.request);
+            turn.set_rerun_by(request);
         }
         let future = Box::pin(start_up(
             actor_type,

@@ -14,6 +14,7 @@ mod connection_hooks;
 mod connection_ops;
 mod counting;
 pub(crate) mod deadlock;
+mod destruction;
 mod driving;
 mod effects;
 mod features;

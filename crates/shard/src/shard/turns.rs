@@ -144,7 +144,7 @@ impl Shard {
                 payload,
             } => self.start_sql(id, call, request, payload),
             Work::ClearQueues { call } => self.clear_queues(id, call),
-            Work::Destroy { call } => self.start_destroy(id, Some(call), Vec::new()),
+            Work::Destroy { call } => self.start_destroy(id, Some(call), Vec::new(), None),
             Work::Fire { id: schedule, due } => self.start_fire(id, schedule, due),
             Work::Push {
                 call,
@@ -345,7 +345,8 @@ impl Shard {
         match self.run_first(&turn, future) {
             // Creations, wakes and destructions begin also while the batch is full.
             Ok(outcome) if self.commit.is_crowded() => {
-                self.without_room.push_back(Ended::Exclusive { id, number, outcome });
+                self.without_room
+                    .push_back(Ended::Exclusive { id, number, outcome });
             }
             Ok(outcome) => self.end_exclusive(id, number, outcome, true),
             Err(rest) => {

@@ -35,6 +35,7 @@ mod reruns;
 mod rollback;
 mod rules;
 mod schedules;
+mod self_destruction;
 mod sends;
 mod space;
 mod splitting;

@@ -69,8 +69,8 @@ fn of_state(kind: &dyn ActorType, state: &StoredValue) -> Vec<Problem> {
 
 fn of_schedule(kind: &dyn ActorType, schedule: &StoredSchedule) -> Vec<Problem> {
     let action = &schedule.action;
-    if clinch_actor::is_workflow_action(action) {
-        // The replay of its run says more.
+    if clinch_actor::is_workflow_action(action) || action == clinch_actor::ScheduleEntry::DESTROY {
+        // The replay of its run says more, and a destruction needs no action.
         return Vec::new();
     }
     let index = kind.action(action);
