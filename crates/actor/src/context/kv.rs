@@ -11,12 +11,11 @@ use clinch_types::{group, limits};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::partial_reads;
 use super::turn::Effect;
+use super::{own_keys, partial_reads};
 use crate::{Error, KvIter, Turn, cbor};
 
-/// The first byte of the keys of collections and workflows. No text begins with it. The second byte says whose the key is: `l` a list's,
-/// `m` a map's, `w` a workflow's.
+/// The first byte of the keys of collections and workflows. No text begins with it. The second byte says whose the key is: see `own_keys`.
 pub(crate) const RESERVED: u8 = 0xFF;
 
 /// Maximum entries that one listing returns, and that one range deletion deletes.
@@ -129,10 +128,11 @@ impl<'a> Kv<'a> {
     /// Writes bytes.
     ///
     /// # Errors
-    /// When the key, the value or the turn's effects exceed their limit.
+    /// When the key, the value or the turn's effects exceed their limit, or the key is reserved for collections and workflows.
     pub fn put_bytes(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<(), Error> {
         let (key, value) = (key.as_ref(), value.into());
         check_key(key)?;
+        own_keys::check_write(key)?;
         check_value(&value)?;
         self.turn.record(Effect::Kv(key.to_vec(), Some(value)))
     }
@@ -155,6 +155,7 @@ impl<'a> Kv<'a> {
         let mut bytes = 0;
         for (key, value) in &entries {
             check_key(key.as_ref())?;
+            own_keys::check_write(key.as_ref())?;
             check_value(value)?;
             bytes += key.as_ref().len() + value.len();
         }
@@ -275,8 +276,30 @@ impl<'a> Kv<'a> {
         Ok(count)
     }
 
-    /// The stored entries merged with this turn's writes.
+    /// The entries of a range, without those of collections and workflows unless it begins among them.
     pub(crate) fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+        reverse: bool,
+    ) -> Result<Vec<KvEntry>, Error> {
+        let mut parts = own_keys::parts_of((start, end));
+        let mut entries: Vec<KvEntry> = Vec::new();
+        if reverse {
+            parts.reverse();
+        }
+        for (start, end) in parts {
+            let left = limit - entries.len();
+            if left > 0 {
+                entries.extend(self.merged(start, end, left, reverse)?);
+            }
+        }
+        Ok(entries)
+    }
+
+    /// The stored entries merged with this turn's writes.
+    fn merged(
         &self,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,

@@ -14,6 +14,7 @@ pub(crate) mod leases;
 pub(crate) mod life;
 pub(crate) mod meta;
 pub(crate) mod named_calls;
+mod own_keys;
 pub(crate) mod partial_reads;
 pub(crate) mod queue;
 pub(crate) mod queue_search;

@@ -162,6 +162,27 @@ async fn listings_strip_their_prefix_and_ranges_keep_keys_whole() {
 }
 
 #[tokio::test]
+async fn entries_of_collections_and_workflows_are_neither_listed_nor_deleted_nor_written() {
+    let own: [&[u8]; 4] = [b"\xffl\x01a", b"\xffm\x01a", b"\xffu1", b"\xffwha"];
+    let others: [&[u8]; 5] = [b"a", b"\xffk", b"\xffn", b"\xffv", b"\xff\xfe"];
+    let stored = Vec::from_iter(own.iter().chain(&others).map(|key| (*key, &b"x"[..])));
+    let keys_of = |entries: Vec<KvEntry>| Vec::from_iter(entries.into_iter().map(|entry| entry.key));
+    with_kv(&stored, |kv| {
+        assert_eq!(keys_of(kv.list("").unwrap()), others);
+        assert_eq!(keys_of(kv.iter("").map(Result::unwrap).collect()), others);
+        let last = kv.list_range("", b"\xffw1", 2, true).unwrap();
+        assert_eq!(keys_of(last), [others[3], others[2]]);
+        assert_eq!(kv.delete_range("", b"\xff\xff").unwrap(), others.len());
+        for key in own {
+            assert!(kv.put(key, &1).unwrap_err().is("kv", "reserved_key"));
+            assert!(kv.put_batch([(key, "y")]).unwrap_err().is("kv", "reserved_key"));
+            assert_eq!(kv.get_bytes(key).unwrap().unwrap(), "x");
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_range_of_too_many_keys_is_neither_listed_nor_deleted_in_part() {
     let node = Node::start::<Shelf>().await;
     for i in 0..=KV_LIST_MAX {

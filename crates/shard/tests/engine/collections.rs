@@ -111,7 +111,9 @@ impl Shelf {
             back.extend(items.next_back().transpose()?);
         }
         front.extend(back.into_iter().rev());
-        Ok((front, c.kv().iter("").count()))
+        assert_eq!(c.kv().iter("").count(), 0, "the application has no entries");
+        let stored = [b"\xffl", b"\xffm"].map(|prefix| c.kv().iter(prefix).count());
+        Ok((front, stored.iter().sum()))
     }
 
     #[action]
