@@ -1,6 +1,6 @@
 //! `clinch workflows retry`: continues a failed run, or else says what a new run repeats, and starts that.
 //!
-//! Invariant: no new run starts before its notice. Only a person at a terminal is asked, so scripts go on.
+//! Invariant: no step or call is repeated without a yes: from a person at a terminal, or from a flag.
 
 use std::io::{IsTerminal as _, stdin, stdout};
 
@@ -150,9 +150,13 @@ impl Args {
             Some(_) => (!repeated.is_empty()).then_some("Start a new run?"),
             None => may_repeat_calls.then_some("Continue the run?"),
         };
-        if let Some(question) =
-            question.filter(|_| !self.yes && stdin().is_terminal() && stdout().is_terminal())
-        {
+        let can_ask = stdin().is_terminal() && stdout().is_terminal();
+        if let Some(question) = question.filter(|_| !self.yes && (can_ask || !self.new_run)) {
+            if !can_ask {
+                return Err(Failure::failed(
+                    "nothing was changed, because work would be repeated: --yes allows that",
+                ));
+            }
             if !is_confirmed(question)? {
                 return Err(Failure::failed("nothing was changed"));
             }

@@ -42,7 +42,7 @@ enum Command {
     /// Continue a failed or parked run, or skip its backoff
     #[command(
         after_help = "A failed run continues at its failed step. If a Rust run cannot, as after its compensation, the command\n\
-        lists the steps that would run again, and starts a new run. At a terminal it asks first. The actor may be paused.\n\n\
+        lists the steps that would run again, and starts a new run. It asks first, so scripts need --yes. The actor may be paused.\n\n\
         Example:\n  clinch workflows retry purchase 17 --workflow fulfil"
     )]
     Retry(retry::Args),

@@ -67,9 +67,9 @@ fn pending_work_is_listed_and_is_dropped_or_repaired_in_a_pause() {
         1,
         "`on_failure` have run",
     );
+    site.fails("workflows retry purchase a", 1, "--yes allows that");
     assert_eq!(count("running").trim(), "0");
-    // A script is not asked.
-    site.fails("workflows retry purchase a", 0, repeats);
+    site.fails("workflows retry purchase a --yes", 0, repeats);
     site.until_steps("a", &["reserve", "charge"]);
 }
 
