@@ -176,27 +176,23 @@ impl PendingWork {
                 say(&visible(&format!("warning: {error:#}")));
             }
             let mut sum = actor.pending_work();
+            let found = work_of(&actor, &copy);
+            if let Ok(work) = &found {
+                work.iter()
+                    .for_each(|one| lines.say(name, &format!("{verb}: {one}")));
+                if name.is_hosted() && !work.is_empty() {
+                    sum.push(format!("schedules, messages and workflows: {}", work.len()));
+                }
+            }
             if !sum.is_empty() {
                 busy.push(format!("{name} ({})", sum.join(", ")));
             }
-            match work_of(&actor, &copy) {
-                Ok(work) => {
-                    work.iter()
-                        .for_each(|one| lines.say(name, &format!("{verb}: {one}")));
-                    if name.is_hosted() && !work.is_empty() {
-                        if sum.is_empty() && !self.is_decided() {
-                            lines.say(name, "warning: this work runs when it wakes, unless you add --drop-pending-work or --paused");
-                        }
-                        sum.push(format!("schedules, messages and workflows: {}", work.len()));
-                    }
-                }
-                Err(error) => {
-                    lines.say(
-                        name,
-                        &format!("its schedules, messages and workflow were not read: {error:#}"),
-                    );
-                    sum.push("not read".to_owned());
-                }
+            if let Err(error) = found {
+                lines.say(
+                    name,
+                    &format!("its schedules, messages and workflow were not read: {error:#}"),
+                );
+                sum.push("not read".to_owned());
             }
             each(&actor, sum.join(", "), &mut lines);
         }

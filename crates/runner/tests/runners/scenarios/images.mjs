@@ -109,6 +109,20 @@ const scenarios = {
 		assert.equal(await add("b", 1), 3, "after a second restore");
 	},
 
+	async "the work of a sleeping actor without an alarm needs a flag"(t) {
+		const [{ cluster }, { gateway }, key] = [t, t.cluster, unique()];
+		await cluster.untilRunners(0);
+		await t.runner(1, { actors: "imported" });
+		await gateway.call("desk", key, "add", 1);
+		await until("its run", async () => (await cluster.command("workflows", "ls", "desk", "--key-prefix", key)).includes("running"));
+		const id = await gateway.idOf("desk", key);
+		await gateway.must("POST", `/actors/${id}/sleep`, {});
+		await until("its sleep", async () => (await gateway.must("GET", `/actors/${id}`)).actor.status === "sleeping");
+		const fork = ["actors", "fork", "desk", key, "--as", unique(), "--gateway", gateway.url];
+		const { status, stderr } = spawnSync(cluster.clinch, fork, { encoding: "utf8", env: { PATH: process.env.PATH } });
+		assert.ok(status === 1 && stderr.includes("(schedules, messages and workflows: 1). --run-pending-work"), stderr);
+	},
+
 	async "an actor that was awake runs again after the import of a dump, without a call"(t) {
 		const [{ cluster }, key] = [t, unique()];
 		await cluster.untilRunners(0);
