@@ -27,9 +27,11 @@ use crate::{Error, PAGE, VALUE_MAX, check_result, memory, rules, searches, value
 const RESULT_MAX: usize = 900 << 10;
 /// How long the truncation of the WAL waits for running queries.
 const BUSY_MAX: Duration = Duration::from_millis(500);
-/// Writes go to random pages. The cache holds those of a commit, and many commits share a checkpoint.
+/// Writes go to random pages. The cache holds those of a commit. The check of a file reads all pages, so it comes before this.
+const CACHE: &str = "PRAGMA cache_size = -32768";
+/// Many commits share a checkpoint.
 const SETTINGS: &str = "PRAGMA auto_vacuum = FULL; PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; \
-    PRAGMA secure_delete = ON; PRAGMA temp_store = MEMORY; PRAGMA cache_size = -32768; PRAGMA wal_autocheckpoint = 16384; \
+    PRAGMA secure_delete = ON; PRAGMA temp_store = MEMORY; PRAGMA wal_autocheckpoint = 16384; \
     CREATE TABLE IF NOT EXISTS _views (name TEXT PRIMARY KEY, definition TEXT, cursor TEXT); \
     CREATE TABLE IF NOT EXISTS _unreadable (view TEXT, place TEXT, id TEXT, key TEXT, error TEXT, PRIMARY KEY (view, place))";
 
@@ -216,7 +218,8 @@ impl ViewFile {
             sqlite.busy_timeout(BUSY_MAX)?;
             let pages = bytes_max / PAGE as u64;
             sqlite.execute_batch(&format!("{SETTINGS}; PRAGMA max_page_count = {pages}"))?;
-            sqlite.query_row("PRAGMA quick_check(1)", [], |row| row.get(0))
+            let verdict = sqlite.query_row("PRAGMA quick_check(1)", [], |row| row.get(0))?;
+            sqlite.execute_batch(CACHE).map(|()| verdict)
         })?;
         match verdict.as_str() {
             "ok" => Ok(file),
@@ -294,14 +297,17 @@ impl ViewFile {
         })
     }
 
-    /// Empties the cache, and the WAL, which has deleted rows. Returns `false` if a query has prevented that.
+    /// Empties the cache of the writes.
+    pub fn free_cache(&self) {
+        drop(self.write(|sqlite| sqlite.execute_batch("PRAGMA shrink_memory")));
+    }
+
+    /// Empties all caches, and the WAL, which has deleted rows. Returns `false` if a query has prevented that.
     pub fn truncate(&self) -> bool {
+        self.free_cache();
+        self.readers.lock().clear();
         let sql = "PRAGMA wal_checkpoint(TRUNCATE)";
-        let is_busy = self.write(|sqlite| {
-            sqlite.execute_batch("PRAGMA shrink_memory")?;
-            sqlite.query_row(sql, [], |row| row.get::<_, bool>(0))
-        });
-        is_busy == Ok(false)
+        self.write(|sqlite| sqlite.query_row(sql, [], |row| row.get::<_, bool>(0))) == Ok(false)
     }
 
     /// Runs a checked statement until `must_end`, and counts the actors that these views lack at that moment.

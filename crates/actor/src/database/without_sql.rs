@@ -52,6 +52,8 @@ impl ViewFile {
         Err(missing())
     }
 
+    pub fn free_cache(&self) {}
+
     pub fn truncate(&self) -> bool {
         true
     }

@@ -162,7 +162,14 @@ impl Follower {
             let (has_changes, mut unreadable) = (!edits.is_empty(), None);
             if has_changes || stored.elapsed() >= STORE_EVERY && cursor.as_ref() != Some(&page.cursor) {
                 let (file, plan, cursor) = (self.file.clone(), plan.clone(), page.cursor.clone());
-                let apply = move || file.apply(&plan, &edits, &cursor);
+                let may_cache = self.keeper.may_cache(&self.node.caches);
+                let apply = move || {
+                    let applied = file.apply(&plan, &edits, &cursor);
+                    if !may_cache {
+                        file.free_cache();
+                    }
+                    applied
+                };
                 unreadable = Some(self.node.on_thread(apply).await?);
                 stored = Instant::now();
             }

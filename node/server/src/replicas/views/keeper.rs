@@ -15,7 +15,7 @@ use clinch_seams::Tasks;
 use clinch_types::view::ViewStatus;
 use clinch_types::{ActorError, NodeId, code, group, hosted};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::actor::READ;
@@ -55,6 +55,8 @@ pub(super) struct Keeper {
     pub(super) kept: watch::Sender<Kept>,
     /// The nodes with a replica of the built-in actor. `None` until they are known.
     replicas: Mutex<Option<BTreeSet<NodeId>>>,
+    /// Lets the file keep its cache until that is emptied with the WAL.
+    cache: Mutex<Option<OwnedSemaphorePermit>>,
 }
 
 /// What only the task of a keeper has.
@@ -68,6 +70,11 @@ struct Open {
 /// The database comes last, so that no WAL outlasts it.
 fn parts_of(path: &Path) -> [PathBuf; 3] {
     ["db-wal", "db-shm", "db"].map(|end| path.with_extension(end))
+}
+
+fn bytes_of(path: Option<&Path>) -> u64 {
+    let parts = path.into_iter().flat_map(parts_of);
+    parts.filter_map(|part| Some(part.metadata().ok()?.len())).sum()
 }
 
 fn delete(path: Option<&Path>) -> Result<(), ActorError> {
@@ -100,7 +107,17 @@ impl Keeper {
             wanted: watch::channel(None).0,
             kept: watch::channel(Kept::default()).0,
             replicas: Mutex::default(),
+            cache: Mutex::default(),
         }
+    }
+
+    /// Whether the file may keep its cache after a write. The files of a node share these permits.
+    pub(super) fn may_cache(&self, permits: &Arc<Semaphore>) -> bool {
+        let mut cache = self.cache.lock();
+        if cache.is_none() {
+            *cache = permits.clone().try_acquire_owned().ok();
+        }
+        cache.is_some()
     }
 
     /// Takes these definitions, unless it has later ones.
@@ -205,8 +222,10 @@ impl Keeper {
                     return;
                 }
                 let path = node.path_of(&self.namespace);
-                let parts = path.into_iter().flat_map(|path| parts_of(&path));
-                let bytes: u64 = parts.filter_map(|part| Some(part.metadata().ok()?.len())).sum();
+                let bytes = node
+                    .on_thread(move || Ok(bytes_of(path.as_deref())))
+                    .await
+                    .unwrap_or(0);
                 self.kept
                     .send_modify(|kept| (kept.problem, kept.bytes) = (problem, bytes));
             }
@@ -214,6 +233,7 @@ impl Keeper {
                 && node.on_thread(move || Ok(file.truncate())).await == Ok(true)
             {
                 truncated = Instant::now();
+                *self.cache.lock() = None;
             }
             let _changed = timeout(LOOK_EVERY, offers.changed()).await;
         }
@@ -288,5 +308,21 @@ impl Keeper {
         self.kept
             .send_modify(|kept| (kept.file, kept.problem) = (Some((file, wanted.clone())), None));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_beyond_the_permits_keep_no_cache_until_one_is_free() {
+        let permits = Arc::new(Semaphore::new(1));
+        let [first, second] = ["a", "b"].map(|namespace| Keeper::new(NodeId(1), namespace));
+        assert!(first.may_cache(&permits));
+        assert!(!second.may_cache(&permits));
+        assert!(first.may_cache(&permits));
+        drop(first);
+        assert!(second.may_cache(&permits));
     }
 }

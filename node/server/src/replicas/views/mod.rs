@@ -44,6 +44,8 @@ use crate::rpc::Service;
 
 /// Queries that run at once.
 const READERS: usize = 4;
+/// Files that keep their cache between two writes. Each has up to 32 MiB.
+const CACHES: usize = 4;
 /// Timeouts of a question to another node.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
 const SELECT_MAX: Duration = Duration::from_secs(18);
@@ -80,6 +82,7 @@ pub(crate) struct NodeViews {
     keepers: Mutex<BTreeMap<String, Arc<Keeper>>>,
     tickets: AtomicU64,
     readers: Arc<Semaphore>,
+    caches: Arc<Semaphore>,
 }
 
 fn unavailable(text: String) -> ActorError {
@@ -95,6 +98,7 @@ impl NodeViews {
             keepers: Mutex::default(),
             tickets: AtomicU64::new(1),
             readers: Arc::new(Semaphore::new(READERS)),
+            caches: Arc::new(Semaphore::new(CACHES)),
         });
         let files = views
             .parts
