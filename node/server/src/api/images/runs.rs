@@ -3,12 +3,15 @@
 //! RivetKit has no route for that, so the actor is stopped and its records are changed, as by `clinch workflows`.
 //! Not here: the runs of Rust actors, which take commands in turns (`clinch-gateway`).
 
+use std::time::Duration;
+
 use clinch_gateway::RouteRequest;
 use clinch_runner::DatabaseFile;
 use clinch_shard::images::{ActorCopy, Name};
-use clinch_types::{ActorError, ActorInfo};
+use clinch_types::{ActorError, ActorInfo, code, group};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::sync::{Mutex, MutexGuard};
 
 use super::answerable;
 use crate::api::{NodeBackend, invalid};
@@ -16,6 +19,8 @@ use crate::images::edit::{blocking, edit, in_database, read_database};
 
 /// The largest actor whose run the route changes. A copy of it is on the disk of this node meanwhile.
 const BYTES_MAX: usize = 256 << 20;
+/// How long a request waits for the one before it.
+const WAIT_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -49,12 +54,23 @@ pub(in crate::api) async fn command(
         )));
     }
     request.audit(format!("command={command:?}").to_lowercase());
-    let _alone = node.editing.lock().await;
+    let _alone = alone(&node.editing).await?;
     let answer = match command {
         Command::Plan => Box::pin(plan(node, name)).await,
         Command::Retry | Command::Cancel => Box::pin(change(node, &name, command)).await,
     };
     answer.map_err(answerable)
+}
+
+async fn alone(editing: &Mutex<()>) -> Result<MutexGuard<'_, ()>, ActorError> {
+    let locked = tokio::time::timeout(WAIT_MAX, editing.lock()).await;
+    locked.map_err(|_| {
+        let text = format!(
+            "nothing was changed: this node changes one run at a time, and others have taken {} s. Try again, or use `clinch workflows`",
+            WAIT_MAX.as_secs()
+        );
+        ActorError::new(group::GUARD, code::OVERLOADED, text)
+    })
 }
 
 async fn plan(node: &NodeBackend, name: Name) -> anyhow::Result<Value> {
@@ -78,4 +94,19 @@ async fn change(node: &NodeBackend, name: &Name, command: Command) -> anyhow::Re
 /// Keeps the code of the error.
 fn refusal(error: clinch_actor::Error) -> anyhow::Error {
     error.to_actor_error().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn g10_request_behind_a_long_one_is_refused() {
+        let editing = Mutex::new(());
+        let first = alone(&editing).await.unwrap();
+        let refusal = alone(&editing).await.unwrap_err();
+        assert!(refusal.is(group::GUARD, code::OVERLOADED));
+        drop(first);
+        assert!(alone(&editing).await.is_ok());
+    }
 }
