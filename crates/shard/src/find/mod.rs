@@ -4,7 +4,7 @@
 //! Invariant: nothing here wakes an actor, writes, or reads the store in the task of the shard.
 //!
 //! - `feed`: the log and the actors, for a step of a feed;
-//! - `walk`, `pace`: the actors of a page, in the order of the search, and its pauses;
+//! - `walk`, `order`, `pace`: the actors of a page, in the order of the search, and its pauses;
 //! - `matches`: what a page has of them;
 //! - `actor`: the state, the runs and the rows of one actor, at one moment;
 //! - `item`, `filter`: values in CBOR, and the conditions on them;
@@ -18,6 +18,7 @@ mod feed;
 mod filter;
 mod item;
 mod matches;
+mod order;
 mod pace;
 pub(crate) mod past;
 pub(crate) mod rows;

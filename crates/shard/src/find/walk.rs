@@ -1,7 +1,7 @@
 //! Reads one page of a search.
 //!
 //! Invariant: a page covers only slots that the shard still has after the last read, and always advances the position.
-//! An id begins with the region in which its actor was created, its *origin*. So a slot has one range of records for each origin.
+//! An id begins with the region in which its actor was created, its *origin*. So a span has one range of records for each origin.
 
 use std::io;
 use std::ops::Bound;
@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::actor::Source;
 use super::matches::Matches;
+use super::order;
 use super::pace::Pace;
 use crate::images::Name;
 use crate::store::keys;
@@ -25,8 +26,6 @@ use crate::{Context, given_slots};
 
 /// The time of work after which a page ends, so that other searches get the thread.
 const TIME_MAX: Duration = Duration::from_millis(20);
-/// Records that are read at once. No entry is applied meanwhile.
-const ROWS_AT_ONCE: usize = 64;
 
 pub(super) struct Walk<'a> {
     pub(super) context: &'a Context,
@@ -112,33 +111,28 @@ impl<'a> Walk<'a> {
     }
 
     pub(super) fn records_in(&mut self, span: Span) -> io::Result<Records<Bytes>> {
-        let (store, mut found) = (&self.context.reader, Vec::new());
+        let store = &self.context.reader;
         if span.first == span.last {
             let record = store.get(&keys::record(span.first.id()))?;
-            found.extend(record.map(|record| (span.first, record)));
-            return Ok((found, span.last));
+            return Ok((
+                Vec::from_iter(record.map(|record| (span.first, record))),
+                span.last,
+            ));
         }
         if self.origins.is_none() {
             self.origins = Some(self.origins()?);
         }
-        for slot in (span.first.id().slot().0..=span.last.id().slot().0).map(Slot) {
-            for &origin in self.origins.iter().flatten() {
-                let [first, last] = [0, u128::MAX].map(|unique| Spot::of(ActorId::new(origin, slot, unique)));
-                let Some(Span { first, last }) = span.common(Span { first, last }) else {
-                    continue;
-                };
-                let (start, end) = (keys::record(first.id()), keys::record(last.id()));
-                let (start, end) = (Bound::Included(&start[..]), Bound::Included(&end[..]));
-                for (key, record) in store.scan(start, end, ROWS_AT_ONCE, false)? {
-                    found.push((Spot::of(keys::parse_actor(&key)?), record));
-                }
-                if !found.is_empty() {
-                    let upto = found.get(ROWS_AT_ONCE - 1).map_or(last, |(spot, _)| *spot);
-                    return Ok((found, upto));
-                }
-            }
-        }
-        Ok((found, span.last))
+        order::first_in(
+            span,
+            self.origins.as_deref().unwrap_or_default(),
+            |(start, end)| {
+                let (start, end) = (start.map(keys::record), end.map(keys::record));
+                let (start, end) = (start.as_ref().map(Vec::as_slice), end.as_ref().map(Vec::as_slice));
+                let rows = store.scan(start, end, order::ROWS_AT_ONCE, false)?.into_iter();
+                rows.map(|(key, record)| Ok((Spot::of(keys::parse_actor(&key)?), record)))
+                    .collect()
+            },
+        )
     }
 
     /// Pauses if that is due, and returns the time without the pauses.
