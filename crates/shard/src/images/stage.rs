@@ -269,30 +269,17 @@ impl Stage<'_> {
         if let Some(error) = self.imports.failures.get(&self.name.hash()) {
             return Err(error.clone());
         }
-        Ok(
-            match *self
-                .imports
-                .tasks
-                .entry(self.name.hash())
-                .or_insert(Task::Stop(new))
-            {
-                Task::Stop(Stop {
-                    has_stopped: true,
-                    hold:
-                        Some(Hold {
-                            number,
-                            until: Some(_),
-                        }),
-                    ..
-                }) => Reply::Held(number),
-                Task::Stop(Stop {
-                    present: Some(_),
-                    is_held: false,
-                    ..
-                }) if self.name.is_hosted() => Reply::Runs,
-                _ => Reply::Wait,
-            },
-        )
+        let task = self.imports.tasks.entry(self.name.hash());
+        let Task::Stop(stop) = task.or_insert(Task::Stop(new)) else {
+            return Ok(Reply::Wait);
+        };
+        if let Some(hold) = stop.hold.filter(|_| stop.has_stopped && stop.waits()) {
+            return Ok(Reply::Held(hold.number));
+        }
+        Ok(match self.name.is_hosted() && stop.tells_runner() {
+            true => Reply::Runs,
+            false => Reply::Wait,
+        })
     }
 
     pub(crate) fn hold(&mut self) -> Answer {

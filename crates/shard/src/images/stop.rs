@@ -15,6 +15,8 @@ use super::{Present, refused};
 /// How long the present actor goes on serving while its connections end and its sends arrive, and while its runner stops it.
 const SETTLE_MAX: Duration = Duration::from_secs(2);
 const RUNNER_MAX: Duration = Duration::from_secs(10);
+/// Time between two requests to the runner. One that arrives after the stop finds the actor held, and waits for its timeout.
+const TELL_EVERY: Duration = Duration::from_secs(1);
 /// An import fails if the actor has not stopped after so long.
 const STOP_MAX: Duration = Duration::from_secs(60);
 /// A hold ends if its command does not renew it for so long.
@@ -38,6 +40,8 @@ pub(crate) struct Stop {
     pub(crate) has_stopped: bool,
     /// Whether it must start again on a runner if it is not replaced.
     pub(crate) was_on_runner: bool,
+    /// When the command was last asked to tell the runner.
+    pub(super) told: Option<Instant>,
 }
 
 impl Stop {
@@ -49,7 +53,18 @@ impl Stop {
             is_held: false,
             has_stopped: false,
             was_on_runner: false,
+            told: None,
         }
+    }
+
+    /// Whether the command must now tell the runner of a hosted actor to stop it.
+    pub(super) fn tells_runner(&mut self) -> bool {
+        let is_due = self.told.is_none_or(|told| told.elapsed() >= TELL_EVERY);
+        let tells = self.present.is_some() && !self.is_held && is_due;
+        if tells {
+            self.told = Some(Instant::now());
+        }
+        tells
     }
 
     /// Whether the decision waits for the command.
