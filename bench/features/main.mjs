@@ -27,6 +27,8 @@ Options:
 Example:
   clinch-bench features --rows queue,kv-put,http,typescript,large`;
 const ROW_MAX_MS = 30_000;
+/** The most calls that warm the runner up. They must fit into the time of a row. */
+const WARM_UP_CALLS = 1000;
 const [LANGUAGES, SIZES] = [["rust", "typescript"], ["small", "large"]];
 /** The rows that `clinch-bench views` measures on a cluster of its own, and its numbers of actors. */
 const VIEWS = { feature: "views", rows: "feed,view,sink", actors: [1500, 9000], maxSeconds: 90 };
@@ -130,7 +132,7 @@ class Session {
 	async #startRunner() {
 		await this.bed.startRunner();
 		const row = /** @type {const} */ ({ feature: "", via: "http", language: "typescript", size: "" });
-		await this.#with(row, (c) => pool(Math.ceil(this.windowMs * 5), 22, (job) => c.call("counter", `k${job % 22}`, "increment", 1)));
+		await this.#with(row, (c) => pool(Math.min(Math.ceil(this.windowMs * 5), WARM_UP_CALLS), 22, (job) => c.call("counter", `k${job % 22}`, "increment", 1)));
 	}
 
 	/**
