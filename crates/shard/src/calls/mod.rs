@@ -4,10 +4,11 @@
 //! the pending call and is not executed.
 //! The folder also has the tables of recorded answers (`dedup`) and of rejected queue messages (`rejections`), where answers go (`reply`),
 //! the epochs that they name (`epochs`), idempotency keys (`keyed`), what a rerun must not repeat (`named`, `unfinished`, `reruns`), and reads that need no turn (`stale`).
-//! `not_hosted` has what TypeScript actors refuse, and `recall` reads the answers of a promoted copy.
+//! `not_hosted` has what TypeScript actors refuse, `deferred` has their answers until the next batch, and `recall` reads the answers of a promoted copy.
 //! Not here: finding the actor of a call (`crate::shard::admission`).
 
 pub(crate) mod dedup;
+mod deferred;
 pub(crate) mod epochs;
 pub(crate) mod keyed;
 pub(crate) mod named;
@@ -45,6 +46,7 @@ const GARBAGE_MAX: usize = 4096;
 #[derive(Default)]
 pub(crate) struct Calls {
     dedup: Dedup,
+    deferred: deferred::Deferred,
     rejections: Rejections,
     pub(crate) keyed: keyed::Running,
     pub(crate) expiry: keyed::Expiry,
@@ -428,10 +430,11 @@ impl Calls {
         self.dedup.garbage_len() + self.named.garbage_len() > GARBAGE_MAX
     }
 
-    /// Writes the deletion of expired and acknowledged answers. Called before each batch is cut, so it rarely needs a batch of
-    /// its own.
+    /// Writes deferred answers, and the deletion of expired and acknowledged ones. Called before each batch is cut, so it rarely
+    /// needs a batch of its own.
     pub(crate) fn clear(&mut self, commit: &mut Commit, now: WallMs) {
         self.named.clear(commit);
+        self.write_deferred(commit);
         let cleared = self.dedup.clear();
         for request in cleared.records {
             commit.write(keys::dedup(request), Write::Delete);

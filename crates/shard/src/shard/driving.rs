@@ -1,8 +1,8 @@
 //! The methods with which a driver runs a shard. The driver has the log, the lease and the clock.
 //!
 //! Invariant: the driver takes the next batch, proposes it, and calls [`Shard::committed`] when it is applied. Answers with
-//! effects leave there, and answers without effects in [`Shard::release`]. Only errors that depend on no uncommitted turn leave
-//! at once.
+//! effects leave there, and answers without effects in [`Shard::release`]. Only errors that depend on no uncommitted turn, and the
+//! answers of hosted actors (`calls::deferred`), leave at once.
 //! Not here: the state of the shard (`super`).
 
 use std::fmt;

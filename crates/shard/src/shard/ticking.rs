@@ -70,6 +70,7 @@ impl Shard {
             self.commit.unreadable(&error);
         }
         self.commit.count_actors(false);
+        self.calls.write_deferred(&mut self.commit);
         if self.calls.has_much_garbage() {
             self.calls.clear(&mut self.commit, self.context.clock.wall());
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clinch_actor::{ActionKind, BoxFuture, Error, Origin, Turn, TurnInit};
-use clinch_types::{ActorId, CallError, CallReply, RequestId, codec, planted};
+use clinch_types::{ActorId, CallError, CallReply, RequestId, codec, hosted, planted};
 use futures_util::FutureExt as _;
 use tokio::time::Instant;
 
@@ -23,7 +23,7 @@ use crate::runtime::slices::COUNTED_MIN;
 use crate::runtime::sql_turns;
 use crate::sends::refusals;
 use crate::store::preload;
-use crate::{Ended, PendingCall, Running, Work};
+use crate::{Ended, PendingCall, Release, Running, Work};
 
 /// A shared or interleaved turn in progress.
 pub(super) struct Reading {
@@ -617,6 +617,9 @@ impl Shard {
                     if self.calls.keyed.is_of_step(call.request) && turn.is_repeatable() {
                         // It was a read. A step that polls must get a new answer.
                         return self.answer_after(self.commit.horizon(), call, Ok(reply));
+                    }
+                    if turn.what == hosted::CALL && self.calls.defer(&call, &reply, self.clock.steady()) {
+                        return self.let_go(Release::answer(call, Ok(reply)));
                     }
                     self.diagnostics.turns.wrote(noted, self.commit.filling());
                     return self.commit_answer(id, call, reply);

@@ -123,6 +123,7 @@ impl Shard {
     pub fn save_all(&mut self) {
         self.incoming.cut_short();
         self.outbox.delete_arrived(&mut self.commit);
+        self.calls.write_deferred(&mut self.commit);
         while !self.commit.full()
             && let Some(id) = self.background.take_unsaved(None)
         {

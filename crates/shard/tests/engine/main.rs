@@ -11,6 +11,7 @@ mod destroying;
 mod durability;
 mod erasing;
 mod guarantees;
+mod hosted_answers;
 mod idempotency_keys;
 mod images;
 mod internal_errors;
