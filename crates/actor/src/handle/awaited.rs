@@ -61,7 +61,7 @@ fn start<T: Send + 'static>(
     };
     let open = turn.name_call(&mut call);
     let is_lasting = open.is_none() && call.idempotency_key.is_none() && call.op != CallOp::Resolve;
-    let name = Awaited::name_of(&call);
+    let awaited = (Awaited::name_of(&call), Awaited::target_of(&call));
     let answer = carry(&*turn.host.caller(), call);
     Box::pin(async move {
         let answer = async {
@@ -79,7 +79,7 @@ fn start<T: Send + 'static>(
             }
             result
         };
-        let answer = turn.awaiting(name, answer);
+        let answer = turn.awaiting(awaited, answer);
         if is_lasting {
             turn.lasting(answer).await
         } else {

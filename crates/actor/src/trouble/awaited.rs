@@ -12,8 +12,8 @@ use crate::{Error, OutgoingCall, Turn};
 /// The calls of one turn.
 #[derive(Default)]
 pub(crate) struct Awaited {
-    /// The oldest is first.
-    open: BTreeMap<u64, String>,
+    /// With name and target. The oldest is first.
+    open: BTreeMap<u64, (String, Target)>,
     begun: u64,
     /// Since the last call began: the first one that has failed, and the first one that was dropped without an answer.
     failed: Option<String>,
@@ -31,7 +31,7 @@ impl Drop for Open<'_> {
     fn drop(&mut self) {
         self.turn.awaited(|awaited| {
             let awaited = awaited.get_or_insert_default();
-            let call = awaited.open.remove(&self.number);
+            let call = awaited.open.remove(&self.number).map(|(name, _)| name);
             match self.is_ok {
                 Some(true) => {}
                 Some(false) => awaited.failed = awaited.failed.take().or(call),
@@ -53,6 +53,21 @@ impl Awaited {
             _ => "a request",
         };
         format!("`{action}{OF}{}", Shown(&call.target))
+    }
+
+    /// The target of a call, without what would create the actor.
+    pub(crate) fn target_of(call: &OutgoingCall) -> Target {
+        match &call.target {
+            Target::Id(id) => Target::Id(*id),
+            Target::Key {
+                namespace, name, key, ..
+            } => Target::Key {
+                namespace: namespace.clone(),
+                name: name.clone(),
+                key: key.clone(),
+                create: None,
+            },
+        }
     }
 }
 
@@ -82,14 +97,22 @@ impl Turn {
     pub fn awaits(&self, test: impl Fn(&str) -> bool) -> bool {
         self.awaited(|awaited| {
             let mut open = awaited.iter().flat_map(|awaited| awaited.open.values());
-            open.any(|call| call.split_once(OF).is_some_and(|(_, actor)| test(actor)))
+            open.any(|(call, _)| call.split_once(OF).is_some_and(|(_, actor)| test(actor)))
         })
     }
 
-    /// Waits for the answer to a call with this [name](Awaited::name_of).
+    /// The targets of the oldest calls that the turn waits for. None of them creates an actor.
+    pub fn awaited_targets(&self, max: usize) -> Vec<Target> {
+        self.awaited(|awaited| {
+            let open = awaited.iter().flat_map(|awaited| awaited.open.values());
+            open.take(max).map(|(_, target)| target.clone()).collect()
+        })
+    }
+
+    /// Waits for the answer to a call with this [name](Awaited::name_of) and [target](Awaited::target_of).
     pub(crate) async fn awaiting<T>(
         &self,
-        call: String,
+        call: (String, Target),
         answer: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         let number = self.awaited(|awaited| {
@@ -114,7 +137,7 @@ impl Turn {
     pub fn waits_for(&self) -> String {
         let text = self.awaited(|awaited| {
             let open = &awaited.as_ref()?.open;
-            let first = open.values().next()?;
+            let (first, _) = open.values().next()?;
             Some(match open.len() - 1 {
                 0 => first.clone(),
                 others => format!("{first} and {others} more"),
@@ -127,7 +150,8 @@ impl Turn {
     pub(super) fn failed_call(&self, has_timed_out: bool) -> String {
         let text = self.awaited(|awaited| {
             let awaited = awaited.as_ref()?;
-            let unanswered = awaited.dropped.as_ref().or(awaited.open.values().next());
+            let oldest = awaited.open.values().next().map(|(name, _)| name);
+            let unanswered = awaited.dropped.as_ref().or(oldest);
             let unanswered = unanswered.filter(|_| has_timed_out);
             unanswered.or(awaited.failed.as_ref()).cloned()
         });

@@ -508,6 +508,9 @@ impl Shard {
 
     /// Queues a call for an actor in memory, and starts it if the actor is free.
     pub(super) fn enqueue_call(&mut self, id: ActorId, op: CallOp, mut call: PendingCall) {
+        if super::probes::is_probe(&op, &call) {
+            return super::probes::receive(self, id, call);
+        }
         let is_new = matches!(op, CallOp::Connect { .. });
         let refusal = self
             .refusal_while_held(id, &call.chain)

@@ -25,6 +25,7 @@ mod launching;
 mod life;
 mod listing;
 mod planted;
+mod probes;
 mod queues;
 pub(crate) mod regions;
 mod repair;

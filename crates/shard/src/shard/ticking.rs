@@ -36,6 +36,7 @@ impl Shard {
             }
             self.pump(id);
         }
+        super::probes::send_due(self);
         self.connections().tick_conns();
         self.tick_moves();
         self.tick_copies();

@@ -20,6 +20,7 @@ mod large_states;
 mod lifecycle;
 mod limits;
 mod moves;
+mod mutual_waits;
 mod natural_code;
 mod neighbours;
 mod old_work;
