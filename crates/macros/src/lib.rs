@@ -88,7 +88,7 @@ use syn::parse_macro_input;
 /// | `on_request(&mut self, c, request) -> Response` | optional | For each raw HTTP request. |
 /// | `on_websocket(&mut self, c, conn)` | optional | When a raw WebSocket opens. |
 /// | `on_message(&mut self, c, conn, frame: Frame)` | optional | For each raw WebSocket message. |
-/// | `on_disconnect(&mut self, c, conn)` | optional | Once when a connection closes, unless the actor is being destroyed. |
+/// | `on_disconnect(&mut self, c, conn)` | optional | Once when a connection closes, unless the actor is being destroyed. With `on_websocket` and no `on_connect`, not for HTTP calls. |
 /// | `on_state_change(&self, c)` | no | Inside the creation, and each later turn that changes the state, except `on_wake` and `on_sleep`. An error rolls the turn back. |
 /// | `before_action_response(&self, c, action: &str, output: Any) -> Any` | no | After each action, to transform its result. |
 /// | `on_send_failed(&mut self, c, send: FailedSend)` | optional | Once for each send that fails permanently. |

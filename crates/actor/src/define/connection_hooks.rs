@@ -54,7 +54,11 @@ pub(crate) async fn disconnect<A: Actor>(
 ) -> Result<Vec<u8>, Error> {
     if let Some(disconnected) = hooks.disconnected {
         let conn = c.conn()?;
-        disconnected(actor, c, conn).await?;
+        // Without `on_connect`, the hook undoes what `on_websocket` has done, and that does not run for an HTTP call.
+        let is_only_for_sockets = hooks.websocket.is_some() && hooks.connected.is_none();
+        if conn.kind() != ConnKind::Once || !is_only_for_sockets {
+            disconnected(actor, c, conn).await?;
+        }
     }
     Ok(Vec::new())
 }

@@ -26,6 +26,7 @@ mod neighbours;
 mod old_work;
 mod outbox;
 mod outside_keys;
+mod paired_hooks;
 mod promoted_copies;
 mod queues;
 mod quiet;
