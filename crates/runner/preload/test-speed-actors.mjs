@@ -2,7 +2,6 @@
 
 import { existsSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
-import { types } from "node:util";
 import { actor, queue } from "rivetkit";
 import { db } from "rivetkit/db";
 
@@ -15,11 +14,13 @@ const REASSIGN = {
   set: (state) => (state.set = new Set(state.set)),
 };
 
-/** It does not read through a proxy, and leaves out the keys of maps and the members of sets. */
-function proxiesIn(value) {
-  if (types.isProxy(value)) return 1;
-  if (typeof value !== "object" || value === null) return 0;
-  return (value instanceof Map ? [...value.values()] : Object.values(value)).reduce((sum, part) => sum + proxiesIn(part), 0);
+/** How many proxies are around a value. Node.js, Bun and Deno show them in different ways, but each proxy asks a value that is assigned for its key. */
+function depthOf(value) {
+  const keys = new Set();
+  const asked = new Proxy({}, { get: (_, key) => void (key.description === "ProxyTarget" && keys.add(key)) });
+  value.probe = asked;
+  delete value.probe;
+  return keys.size;
 }
 
 async function findAfterSave(c, state = c.state) {
@@ -31,7 +32,8 @@ async function findAfterSave(c, state = c.state) {
 const reassigning = actor({
   createState: () => ({ list: [{ n: 1 }], object: { a: { n: 2 } }, nested: { inner: { a: {}, list: [{}] } }, map: new Map([[{ n: 3 }, { n: 4 }]]), set: new Set([{ n: 5 }]) }),
   createVars: () => ({}),
-  onStateChange: (c, state) => Object.assign(c.vars, { plain: state, length: c.state.list.length }),
+  connState: {},
+  onStateChange: (c) => void (c.vars.changes = (c.vars.changes ?? 0) + 1),
   onWebSocket(c, socket) {
     socket.addEventListener("message", async () => socket.send(`${await findAfterSave(c)}`));
     socket.send("open");
@@ -39,7 +41,25 @@ const reassigning = actor({
   actions: {
     read: (c) => JSON.stringify([c.state.list, c.state.object, c.state.nested, [...c.state.map], [...c.state.set]]),
     reassign: (c, kind) => void REASSIGN[kind](c.state),
-    proxies: (c) => proxiesIn(c.vars.plain),
+    depths: ({ state }) => [state.list[0], state.object.a, state.nested.inner.list[0], ...[...state.map].flat(), ...state.set].map(depthOf),
+    keep(c) {
+      c.vars.list = REASSIGN.list(c.state);
+      c.vars.item = c.state.list[0];
+    },
+    findKept: ({ state, vars: { list, item } }) => [list.indexOf(item), state.list.indexOf(item), list[0] === item],
+    findMembers({ state }) {
+      const [[item], [key], [member]] = [state.list, state.map.keys(), state.set];
+      return [state.list.includes(item), state.map.get(key).n, state.set.add(member).size, state.set.delete(member)];
+    },
+    change({ state: { list } }) {
+      list[0].n++;
+      list.push(list.shift());
+    },
+    changeThroughConnection(c) {
+      c.conn.state.item = c.state.list[0];
+      c.conn.state.item.n++;
+    },
+    changes: (c) => c.vars.changes,
     findAfterSave: (c) => findAfterSave(c),
     startTimer(c) {
       const { state } = c;

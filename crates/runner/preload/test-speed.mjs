@@ -35,14 +35,25 @@ async function busyAt(key, count) {
 }
 
 export const speed = {
-  async "a reassigned value keeps no proxies"(key) {
+  async "the proxies of a reassigned value do not nest"(key) {
     const { handle } = await open("reassigning", key);
     const before = await handle.read();
-    for (const kind of ["list", "object", "nested", "map"]) {
-      await handle.reassign(kind);
-      assert.equal(await handle.proxies(), 0, kind);
-    }
+    for (const kind of ["list", "object", "nested", "map", "set"]) for (let i = 0; i < 2; i++) await handle.reassign(kind);
+    assert.deepEqual(await handle.depths(), Array(6).fill(1));
     assert.equal(await handle.read(), before);
+    assert.deepEqual(await handle.findMembers(), [true, 4, 1, true]);
+  },
+  async "a list that is kept beyond its call keeps its proxies"(key) {
+    const { handle } = await open("reassigning", key);
+    await handle.keep();
+    const changes = await handle.changes();
+    await handle.change();
+    assert.deepEqual([await handle.findKept(), await handle.changes()], [[0, 0, true], changes + 1]);
+  },
+  async "the proxies of a connection's state pass a change on to the actor's"(key) {
+    const { handle } = await open("reassigning", key);
+    await handle.changeThroughConnection();
+    assert.equal(await handle.changes(), 1);
   },
   async "a running call keeps its proxies"(key) {
     assert.equal(await (await open("reassigning", key)).handle.findAfterSave(), 0);

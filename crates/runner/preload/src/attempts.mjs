@@ -61,21 +61,12 @@ export class Authors {
   /** Counts the changes that `run` has made. The history of a workflow has the steps of the first `recorded`. */
   ofRun = 0;
   recorded = 0;
-  /** Whether a timer or a listener has used the state since the last search. Nothing tells when such code ends. */
-  hasLateUse = false;
   #isSigned = false;
 
   /** @param {boolean} differs Whether a search has found a change. */
   noteSearch(differs) {
     if (differs && !this.#isSigned) this.unsigned++;
-    this.#isSigned = this.hasLateUse = false;
-  }
-
-  /** The running code reads `c.state` or changes it, so it may hold the proxies that are there. */
-  noteUse() {
-    const handler = handlers.getStore();
-    if (handler?.isRunning && handler.gate.authors === this) handler.lastUse = handler.gate.snapshot.searches;
-    else this.hasLateUse = true;
+    this.#isSigned = false;
   }
 
   /** @param {Native} memory */
@@ -85,7 +76,6 @@ export class Authors {
       this.#isSigned = true;
       if (old === undefined) return;
       noteChange();
-      this.noteUse();
       if (handlers.getStore()?.what === "run") this.ofRun++;
     });
     watchStore(memory.persistState);

@@ -51,7 +51,8 @@ export function findContext(onQueueSend) {
       throw new Error("trial");
     },
   });
-  onQueueSend?.(null, { ctx: { actorId: () => "trial" }, request: { method: "GET", uri: "/" } }).catch(() => {});
+  const ctx = { actorId: () => "trial", runtimeState: () => ({ persistState: { state: {} } }) };
+  onQueueSend?.(null, { ctx, request: { method: "GET", uri: "/" } }).catch(() => {});
   Reflect.deleteProperty(Object.prototype, "conn");
   return found;
 }

@@ -76,10 +76,7 @@ export function wrapState({ prototype }) {
   if (!get || !set) return;
   Object.defineProperty(prototype, "state", {
     get() {
-      const handler = handlers.getStore();
-      throwStepError(handler);
-      // That hook follows each change, mostly after the end of its call.
-      if (handler && !handler.gate.memory.persistState?.isInOnStateChange) handler.gate.authors.noteUse();
+      throwStepError(handlers.getStore());
       return get.call(this);
     },
     set(value) {
