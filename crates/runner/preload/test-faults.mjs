@@ -6,7 +6,7 @@ import { EARLY_MS, ignore, open, rawSocket, reaches } from "./test-clients.mjs";
 import { PORT, PRELOAD, client, line, relay, startRunner } from "./test-harness.mjs";
 
 /** Waits until the node lists a failure of the actor with each of these texts. Returns all that it lists. */
-async function failuresWith(id, ...texts) {
+export async function failuresWith(id, ...texts) {
   for (; ; await delay(200)) {
     const { failures } = await (await fetch(`http://127.0.0.1:${PORT}/gateway/${id}/inspector/calls`)).json();
     if (texts.every((text) => failures.some(({ cause }) => cause.includes(text)))) return failures;

@@ -51,6 +51,12 @@ const effects = {
   state: (c) => c.state.count++,
   "kept reference": (c) => c.vars.kept.count++,
   "a branch that outlives the error": (c) => void delay(300).then(() => c.state.count++),
+  "a branch that outlives the retry"(c) {
+    void (async () => {
+      while (logOf(c).length < 2) await delay(50);
+      c.state.count++;
+    })();
+  },
   "a transaction that outlives the error": (c) => void c.db.transaction((tx) => delay(300).then(() => tx.execute("INSERT INTO items VALUES (1)"))),
   async "a message on a busy runner"(c) {
     await c.queue.send("jobs", { name: "b" });
@@ -75,6 +81,7 @@ const effects = {
   "fetch of undici": () => undici.fetch(`${RIVET_ENDPOINT}/outside/post`, { method: "POST" }),
   socket: () => once(net.connect(new URL(RIVET_ENDPOINT).port, "127.0.0.1").end("GET /outside/socket HTTP/1.0\r\n\r\n").resume(), "close"),
   successor: (c, job) => c.schedule.after(100, "work", job),
+  "successor beyond the limit": (c, job) => Promise.all([0, 1, 2].map(() => c.schedule.after(600_000, "work", job))),
   refusal() {
     throw new UserError("no");
   },
@@ -138,6 +145,7 @@ async function loop(c, name, completable) {
 
 export const workActors = {
   planner: worker(),
+  fullPlanner: worker({ options: { maxSchedules: 1 } }),
   looping: worker({ run: (c) => loop(c, "jobs", false) }),
   careful: worker({ run: (c) => loop(c, "jobs", true), options: { maxQueueSize: 2 } }),
   heir: worker({ run: (c) => c.state.hasInherited && loop(c, "jobs", false) }),

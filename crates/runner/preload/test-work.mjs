@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { setTimeout as delay } from "node:timers/promises";
 import { ignore, open, reaches } from "./test-clients.mjs";
+import { failuresWith } from "./test-faults.mjs";
 import { PORT, RUNTIME, client, line, relay } from "./test-harness.mjs";
 
 /** Longer than the delay of the first retry. */
@@ -115,6 +116,16 @@ export const work = {
   ])),
   ...Object.fromEntries(NO_CHANGES.map((effect) => [`a schedule is retried after: ${effect}`, isRetried(effect)])),
   ...Object.fromEntries(CHANGES.map((effect) => [`a schedule is listed after: ${effect}`, isListed(effect)])),
+  ...Object.fromEntries([["planner", "plan"], ["looping", "send", "jobs"]].map(([type, method, ...args]) => [`a change after the retry has begun is a failure: ${type}`, async (key) => {
+    const { handle, id } = await open(type, key);
+    await handle[method](...args, { effect: "a branch that outlives the retry", failures: 1 });
+    assert.ok((await failuresWith(id, "after the retry has begun")).some(({ error }) => error === "actor.change_after_retry"));
+  }])),
+  async "a schedule that finds no room for its successor is listed"(key) {
+    const { handle, id } = await open("fullPlanner", key);
+    await handle.plan({ effect: "successor beyond the limit", failures: 1 });
+    assert.doesNotMatch((await listed(id))[0].message, /job has failed/);
+  },
   "a message keeps its place": keepsItsPlace("looping"),
   "a completable message keeps its place": keepsItsPlace("careful"),
   "a message is set aside": isSetAside("looping"),

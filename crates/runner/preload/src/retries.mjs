@@ -8,6 +8,7 @@ import { describe } from "./errors.mjs";
 import { failedRecord, listFailed } from "./failed.mjs";
 import { FIRING, MESSAGE, SCHEDULE, SQL, TRIES } from "./own-sql.mjs";
 import { commit, query, reschedule } from "./own-writes.mjs";
+import { reportFailure } from "./reports.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Handler } from "./handler.mjs" */
 /** @import { Statement } from "./own-writes.mjs" */
@@ -25,6 +26,7 @@ import { commit, query, reschedule } from "./own-writes.mjs";
 
 const SCHEDULE_RETRIES = 12;
 const MESSAGE_RETRIES = 6;
+const LATER_CHANGE = "code that a failed attempt has left running makes a change after the retry has begun, so it may happen twice. Await all branches with Promise.allSettled before you throw";
 
 /** @type {(failures: number) => number} */
 export const delayAfter = (failures) => 1000 * 2 ** failures;
@@ -53,11 +55,26 @@ export function beginFiring(handler, fire) {
  * @param {Gate} gate
  * @param {string} receipt
  */
-export function lateChange({ tries }, receipt) {
+export function lateChange({ tries, identity }, receipt) {
   const { count = 0, last } = tries.get(receipt) ?? {};
-  if (!last?.worker.attempt?.mayHaveChanged) return undefined;
+  const attempt = last?.worker.attempt;
+  if (!attempt) return undefined;
+  if (!attempt.mayHaveChanged) return reportLaterChange(attempt, identity);
   tries.set(receipt, { count: count - 1 });
   return last;
+}
+
+/**
+ * The retry begins. What the attempt has left running cannot be stopped: a timer or a shared queue in its async context may serve other calls.
+ * @param {Attempt} attempt
+ * @param {Native} identity
+ * @returns {undefined}
+ */
+function reportLaterChange(attempt, identity) {
+  attempt.beforeWrite = () => {
+    attempt.beforeWrite = undefined;
+    reportFailure(identity, { kind: "background", what: "retry" }, { code: "actor.change_after_retry", cause: LATER_CHANGE });
+  };
 }
 
 /** @param {Gate} gate Its state has become too large. The work that may have caused that would do it again after each start. */
