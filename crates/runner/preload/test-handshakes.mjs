@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
 import { EARLY_MS, open } from "./test-clients.mjs";
-import { PORT, VERSION, client, relay } from "./test-harness.mjs";
+import { PORT, client, relay } from "./test-harness.mjs";
 
 /** Longer than the limits of the hooks of `lobby`. */
 const STALL_MS = 1200;
@@ -25,8 +25,6 @@ export const handshakes = {
     }
   },
   async "onDisconnect runs once if the client leaves during a stop"(key) {
-    // There the connection hibernates, and RivetKit itself keeps it for the next start.
-    if (VERSION === "2.3.19") return;
     const { handle, id } = await open("lobby", key);
     const conn = client.lobby.getForId(id, { params: {} }).connect();
     await opened(conn);

@@ -1,5 +1,6 @@
 // Tells a gate of each change that its actor makes, and of each save that it asks for.
 
+import { untilDisconnected } from "./connections.mjs";
 import { handlers } from "./handler.mjs";
 import { GATE, HANDLER, gateOf } from "./ownership.mjs";
 import { noteUse } from "./senders.mjs";
@@ -33,7 +34,7 @@ export function wrapChanges({ ActorContext, ConnHandle, Kv, Queue, Schedule }) {
     const hasTransaction = () => gate.transactions.of(handlers.getStore());
     // A save cannot end before its own transaction does. Outputs wait for both.
     if (gate.database.isInTransaction) return ctx.requestSave({ immediate: false });
-    if (stopping.has(ctx)) return gate.failure ? unlessHopeless(gate, call()) : call();
+    if (stopping.has(ctx)) return gate.failure ? unlessHopeless(gate, call()) : call().then(() => untilDisconnected(gate));
     const save = gate.phase !== "starting" && call();
     if (hasTransaction()) await save;
     await Promise.all([save, hasTransaction() ? undefined : gate.confirm()]);

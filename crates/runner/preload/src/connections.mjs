@@ -17,6 +17,8 @@ const LOAD = `SELECT key, CAST(value AS TEXT) FROM _rivet_meta WHERE key GLOB '$
 const STORE = "INSERT OR REPLACE INTO _rivet_meta (key, value) SELECT value ->> 0, CAST(value ->> 1 AS BLOB) FROM json_each(?)";
 /** How long a start waits for the hooks. The others run beside its calls, because a start that takes 5 s fails. */
 const START_WAIT_MS = 2000;
+/** How long a stop waits for those that have begun during its last save. */
+const STOP_WAIT_MS = 2000;
 
 /** The rows of one generation. */
 class Rows {
@@ -81,6 +83,13 @@ async function disconnectLost(ctx, run) {
     if (gate.failure || !["starting", "running"].includes(gate.phase)) return;
     if (known.has(key) && !open.has(key)) await new Promise((ended) => run(closedConnection(key, row), () => ended(undefined)).then(ended, ended));
   }
+}
+
+/** @param {Gate} gate Its last save may have the changes of a hook whose row is still there. RivetKit closes the database next. */
+export async function untilDisconnected(gate) {
+  const deadline = Date.now() + STOP_WAIT_MS;
+  const isBusy = () => gate.receiptSteps > 0 || [...gate.handlers].some(({ what }) => what === "onDisconnectFinal");
+  while (isBusy() && Date.now() < deadline) await delay(5);
 }
 
 /**
