@@ -62,6 +62,11 @@ export const bank = {
 				assert.equal(await Promise.all(codes), ["insufficient_permissions", "insufficient_permissions"]);
 			}
 			await until("the payment", async () => (await bob.balance()) === 30);
+			assert.equal((await gateway.attempt("account", "bob", "transfer", "theft", "ada", -5)).body.group, "user", "the refusal without a token");
+			await gateway.call("account", "ada", "pay", "first", "eve", 1000);
+			await gateway.call("account", "ada", "pay", "second", "eve", 1);
+			await until("the second payment", async () => (await gateway.call("account", "eve", "balance")) > 0);
+			assert.equal([await gateway.call("account", "eve", "balance"), await bob.balance()], [1, 30], "the balances after a repeat with another payee");
 		},
 	},
 };
