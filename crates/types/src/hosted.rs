@@ -24,6 +24,9 @@ pub const RETRY: &str = "clinch.retry";
 pub const NO_PUSH: &str =
     "Rust cannot push to a queue of a TypeScript actor: call an action that uses `c.queue.send`";
 
+/// The text of the refusal of a destruction from Rust. The storage actor runs no TypeScript.
+pub const NO_DESTROY: &str = "this would skip the `onDestroy` of a TypeScript actor: call an action that uses `c.destroy()`, or use `clinch actors destroy`";
+
 /// The text of the refusal of a client's call that has reached a storage actor.
 pub const NOT_LEARNED: &str =
     "this gateway has not learned yet that the actor is a TypeScript actor: try again";

@@ -235,11 +235,15 @@ impl RawHandle {
     }
 
     /// Destroys the actor permanently. A TypeScript actor refuses that: call an action that uses `c.destroy()`. Only a paused one
-    /// is destroyed, without its `onDestroy`.
+    /// that is addressed by its id is destroyed, without its `onDestroy`.
     ///
     /// # Errors
     /// Any error of a call.
     pub async fn destroy(&self) -> Result<(), Error> {
+        // The owner of a paused one cannot tell this call from `clinch actors destroy --skip-hook`.
+        if self.is_hosted() {
+            return Err(Error::invalid_request(hosted::NO_DESTROY));
+        }
         self.call::<()>(Ok(CallOp::Destroy)).perform().await.map(drop)
     }
 

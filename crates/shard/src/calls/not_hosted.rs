@@ -9,9 +9,7 @@ pub(crate) fn refusal(name: &str, op: &CallOp, call: &PendingCall) -> Option<Act
     let message = match op {
         _ if !hosted::is_hosted(name) => return None,
         CallOp::Push { .. } => hosted::NO_PUSH,
-        CallOp::Destroy => {
-            "this would skip the `onDestroy` of a TypeScript actor: call an action that uses `c.destroy()`, or use `clinch actors destroy`"
-        }
+        CallOp::Destroy => hosted::NO_DESTROY,
         _ => return None,
     };
     let is_of_gateway = call

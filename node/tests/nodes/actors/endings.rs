@@ -109,6 +109,14 @@ async fn on_destroy_messages_and_events_arrive() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_handle_does_not_destroy_a_typescript_actor() {
+    let cluster = TestCluster::start(1, registry()).await;
+    let counter = cluster.node(0).cluster().hosted("counter", "a");
+    let error = counter.destroy().await.unwrap_err();
+    assert!(error.message().contains("`onDestroy`"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn g8_events_of_a_destroyed_actor_arrive_when_the_owner_goes() {
     let mut cluster = TestCluster::start(3, registry()).await;
     cluster.settled().await;
