@@ -17,7 +17,8 @@ const OF_PRELOAD: [&str; 3] = ["actor_overloaded", "queue_not_declared", "state_
 
 fn request(action: &str, args: &[u8]) -> Result<Request, ActorError> {
     let args = rewrite::arguments(Cow::Borrowed(args));
-    let args = rewrite::outbound(&args, false);
+    // The runner reads `["$x", y]` as a marker, also if that is the list of the arguments.
+    let args = rewrite::outbound(&args, true);
     let args = args.map_err(|error| {
         ActorError::new(group::ACTOR, code::INVALID_REQUEST, format!("arguments: {error}"))
     })?;
@@ -84,6 +85,19 @@ fn result(status: u16, body: &[u8]) -> Result<Vec<u8>, ActorError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn arguments_that_look_like_a_marker_are_escaped() {
+        let pair = |first: &str| {
+            let mut out = Vec::new();
+            cbor::head(&mut out, cbor::ARRAY, 2);
+            cbor::text(&mut out, first);
+            cbor::text(&mut out, "tea");
+            out
+        };
+        let sent = request("say", &pair("$5")).unwrap();
+        assert!(matches!(sent.body, Upload::Whole(body) if body.ends_with(&pair("$$5"))));
+    }
 
     #[test]
     fn error_of_the_preload_is_no_refusal_of_the_program() {
