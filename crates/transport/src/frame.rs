@@ -34,7 +34,9 @@ pub(crate) enum FrameType {
     Request,
     Reply,
     Refusal,
-    /// The caller of the request with this correlation number has gone. The last release refuses it, and nobody waits for that refusal.
+    /// Tells the receiver that nobody waits any more for the request with this correlation number.
+    ///
+    /// 0.1.3 answers this unknown type with a refusal, which the sender ignores.
     Gone,
     /// A type of a later release.
     Unknown(u8),

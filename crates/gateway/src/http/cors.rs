@@ -3,14 +3,16 @@
 //! Errors and pre-flight responses have these headers, too. Without them a page sees "Failed to fetch" instead of a
 //! 404.
 //!
-//! The response repeats the origin of the request, never `*`, because clients send manager calls with credentials
-//! "include". A foreign page loses its cookies (`cookies`), so this allows it nothing beyond what its own token allows.
+//! The response repeats the origin of the request, never `*`: RivetKit's client fetches with `credentials: "include"`,
+//! for which browsers reject `*`. That lets no foreign page act as its user, because the module `cookies` drops the
+//! cookies of such a page.
 //!
-//! With a list of origins, or without tokens (`open_to`, `access`), requests from other origins are refused and
-//! not just left without headers, because a browser sends many requests, and opens every WebSocket, without a
-//! pre-flight. The pages of the gateway itself are allowed only over https, or if their host is an IP address or `localhost`: an
-//! attacker can make any other name resolve to this gateway (DNS rebinding), and a page of that name would seem to be
-//! one of ours.
+//! If `http.allowed-origins` is a list without `*`, or the gateway has no tokens, a request from a foreign origin is
+//! refused. Leaving out the headers would not be enough, because a browser sends many requests, and opens every
+//! WebSocket, without a pre-flight.
+//!
+//! A page counts as the gateway's own only over https, or if its host is an IP address or `localhost`. An attacker can
+//! make any other name resolve to this gateway (DNS rebinding), and a page of that name would seem to be one of ours.
 
 use std::net::{IpAddr, Ipv4Addr};
 

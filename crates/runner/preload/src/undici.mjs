@@ -1,7 +1,8 @@
-// Tells an attempt of its requests through undici, which is also Node's `fetch`, so that their bytes need not count as a change.
+// Notes the requests that an attempt makes through undici, the library behind Node's `fetch`. Their method and status then decide whether
+// the attempt has changed something. Otherwise each would count as a change, like any write to a socket.
 //
-// Invariant: a request counts for the code that has made it. The async context of its bytes does not tell that: a pool writes a request
-// that has had to wait, or that gets a new connection, in the context of whoever has opened the last one.
+// Invariant: a request counts for the code that has created it. Its bytes may be written in another async context: that of the code which
+// has last opened a connection of the pool.
 
 import { subscribe } from "node:diagnostics_channel";
 import { noteRequest } from "./attempts.mjs";
