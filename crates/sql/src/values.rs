@@ -20,7 +20,8 @@ pub(crate) fn bind(statement: &mut Statement<'_>, parameters: &Value) -> Result<
     };
     if list.len() != wanted {
         return Err(Error::Parameters(format!(
-            "the statement has {wanted} parameters, but {} are given: pass one value for each, as a tuple",
+            "the statement has {wanted} parameters, but {} are given: pass one value for each, as a tuple, and a list as JSON text \
+             for `json_each(?)`",
             list.len()
         )));
     }
@@ -42,9 +43,6 @@ fn bind_named(statement: &mut Statement<'_>, at: usize, named: &[(Value, Value)]
 
 pub(crate) fn bind_one(statement: &mut Statement<'_>, at: usize, value: &Value) -> Result<(), Error> {
     let unfit = |what: &str| Error::Parameters(format!("parameter {at} is {what}"));
-    let nested =
-        || unfit("a list, a map or a large integer, which SQL does not have: pass it as text, such as JSON");
-    let bytes: Vec<u8>;
     let value = match value {
         Value::Null => ValueRef::Null,
         Value::Bool(value) => ValueRef::Integer((*value).into()),
@@ -57,16 +55,20 @@ pub(crate) fn bind_one(statement: &mut Statement<'_>, at: usize, value: &Value) 
         Value::Float(value) => ValueRef::Real(*value),
         Value::Text(text) => ValueRef::Text(text.as_bytes()),
         Value::Bytes(bytes) => ValueRef::Blob(bytes),
-        // serde writes a `Vec<u8>` as a list.
-        Value::Array(items) => {
-            let byte = |item: &Value| u8::try_from(item.as_integer()?).ok();
-            bytes = items.iter().map(byte).collect::<Option<_>>().ok_or_else(nested)?;
-            ValueRef::Blob(&bytes)
+        Value::Array(_) => {
+            return Err(unfit(
+                "a list, which SQL does not have: pass it as JSON text, as for `IN (SELECT value FROM json_each(?))`. A BLOB is a \
+                 `Vec<u8>`, or `[\"$Uint8Array\", BASE64]` in JSON",
+            ));
         }
         Value::Tag(_, inner) if inner.is_bytes() && !matches!(value, Value::Tag(2 | 3, _)) => {
             return bind_one(statement, at, inner);
         }
-        _ => return Err(nested()),
+        _ => {
+            return Err(unfit(
+                "a map or a large integer, which SQL does not have: pass it as text, such as JSON",
+            ));
+        }
     };
     Ok(statement.raw_bind_parameter(at, parameter(value))?)
 }

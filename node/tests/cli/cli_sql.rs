@@ -27,6 +27,8 @@ fn sql_command_writes_only_with_its_flag_and_its_rows_survive_a_kill() {
         "1 row changed\n"
     );
     assert!(refusal(&["DELETE FROM invoices"]).contains("add --write"));
+    assert!(refusal(&["SELECT 1 IN (?)", "--args", "[[1,2]]"]).contains("json_each"));
+    assert!(acme(&["SELECT ? AS b", "--args", r#"[["$Uint8Array","AP8="]]"#]).contains("x'00ff'"));
     assert!(
         refusal(&["--write", "DELETE FROM invoices; SELECT * FROM missing"])
             .contains("no such table: missing")

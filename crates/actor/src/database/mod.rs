@@ -8,6 +8,7 @@ pub mod erasing;
 mod export;
 mod packing;
 mod pages;
+mod parameters;
 pub mod patching;
 mod request;
 mod rows;

@@ -5,7 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::BLOB_MARKER;
 
 /// Most bytes of a statement with its arguments.
 const BYTES_MAX: usize = 64 << 10;
@@ -17,7 +22,8 @@ pub const NOT_REPEATABLE: &str = "uses the present time or random numbers, but a
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(
     untagged,
-    expecting = "an argument of SQL is null, a boolean, a number, a text or a list of bytes"
+    expecting = "an argument of SQL is null, a boolean, a number, a text or [\"$Uint8Array\", BASE64]: pass a list as JSON text to \
+                 `IN (SELECT value FROM json_each(?))`"
 )]
 #[expect(missing_docs, reason = "the types of SQLite, and a boolean for 0 or 1")]
 pub enum Argument {
@@ -26,7 +32,18 @@ pub enum Argument {
     Integer(i64),
     Real(f64),
     Text(String),
-    Blob(Vec<u8>),
+    Blob(#[serde(serialize_with = "write_blob", deserialize_with = "read_blob")] Vec<u8>),
+}
+
+/// As in a row. A list of numbers would not tell bytes from the values for an `IN`.
+fn write_blob<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    (BLOB_MARKER, STANDARD.encode(bytes)).serialize(serializer)
+}
+
+fn read_blob<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+    let (marker, text) = <(String, String)>::deserialize(deserializer)?;
+    let bytes = STANDARD.decode(text).ok().filter(|_| marker == BLOB_MARKER);
+    bytes.ok_or_else(|| D::Error::custom("not a blob"))
 }
 
 /// A valid query has no NaN.

@@ -15,8 +15,9 @@ use serde::de::DeserializeOwned;
 pub(crate) use self::migrations::Migrations;
 pub use self::select::{check_sql, select};
 pub(crate) use self::session::Session;
+use super::parameters::value_of;
 use super::read_row;
-use crate::{Ctx, Error, Turn, cbor};
+use crate::{Ctx, Error, Turn};
 
 /// The group of the errors of SQL.
 const GROUP: &str = "sql";
@@ -140,8 +141,4 @@ impl Sql<'_> {
     pub fn last_insert_id(&self) -> Result<i64, Error> {
         session::with(self.turn, |connection| Ok(connection.last_insert_id()))
     }
-}
-
-fn value_of(parameters: &impl Serialize) -> Result<ciborium::Value, Error> {
-    Ok(cbor::value(&cbor::to_vec(parameters)?)?)
 }

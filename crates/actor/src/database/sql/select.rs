@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use ciborium::Value;
 use clinch_sql::{Access, Connection, Error as SqlError, Outside, PAGE};
-use clinch_types::find::{NOT_REPEATABLE, Query, SHOWN_MAX, invalid};
+use clinch_types::find::{Argument, NOT_REPEATABLE, Query, SHOWN_MAX, invalid};
 use clinch_types::{ActorError, WallMs};
 use parking_lot::Mutex;
 
@@ -63,8 +63,11 @@ pub fn select(query: &Query, pages: StoredPages, around: Surroundings) -> Result
 }
 
 fn run(query: &Query, limited: &Arc<Limited>) -> Result<Selected, SqlError> {
-    let arguments =
-        Value::serialized(&query.args).map_err(|error| SqlError::Parameters(error.to_string()))?;
+    let value = |argument: &Argument| match argument {
+        Argument::Blob(bytes) => Ok(Value::Bytes(bytes.clone())),
+        other => Value::serialized(other).map_err(|error| SqlError::Parameters(error.to_string())),
+    };
+    let arguments = Value::Array(query.args.iter().map(value).collect::<Result<_, _>>()?);
     let mut connection = Connection::open(Access {
         outside: limited.clone(),
         count: limited.pages.count,
