@@ -1,6 +1,6 @@
 //! Lists and changes what RivetKit has stored, in a file with the database of an actor.
 //!
-//! Invariant: nodes use only the methods for the workflow, whose statements have a node's limits. The others are for commands.
+//! Invariant: nodes use only `work` and the methods for the workflow, whose statements have a node's limits. The others are for commands.
 //! Not here: getting the file from an image or from a stopped actor, and putting it back (`clinch-server`).
 
 use std::path::Path;
@@ -57,7 +57,7 @@ impl DatabaseFile<'_> {
         let text = |value: &Value| short(value.as_text().unwrap_or_default());
         let arguments = |value: &Value| arguments_text(value.as_bytes().map_or(&[0x80], Vec::as_slice));
         let mut work = Vec::from_iter(self.unfinished()?.map(|status| format!("workflow run, {status}")));
-        for row in self.rows(schedules::QUERY)? {
+        for row in sql::read_guarded(self.0, schedules::QUERY)? {
             let due = integer(&row[1])
                 .and_then(|ms| date_text(ms as f64 / 1000.0))
                 .unwrap_or_default();
@@ -72,7 +72,7 @@ impl DatabaseFile<'_> {
                 arguments(&row[3])
             ));
         }
-        for row in self.rows("SELECT name, body FROM _rivet_queue ORDER BY id")? {
+        for row in sql::read_guarded(self.0, "SELECT name, body FROM _rivet_queue ORDER BY id")? {
             work.push(format!(
                 "message in queue {}: {}",
                 text(&row[0]),

@@ -121,6 +121,9 @@ const scenarios = {
 		const fork = ["actors", "fork", "desk", key, "--as", unique(), "--gateway", gateway.url];
 		const { status, stderr } = spawnSync(cluster.clinch, fork, { encoding: "utf8", env: { PATH: process.env.PATH } });
 		assert.ok(status === 1 && stderr.includes("(schedules, messages and workflows: 1). --run-pending-work"), stderr);
+		const { text } = await gateway.request("POST", `/actors/${id}/fork`, { key: unique() });
+		assert.ok(text.includes("(schedules, messages and workflows: 1): set run_pending_work"), text);
+		await gateway.must("POST", `/actors/${id}/fork`, { key: unique(), run_pending_work: true });
 	},
 
 	async "an actor that was awake runs again after the import of a dump, without a call"(t) {

@@ -6,13 +6,14 @@ mod namespace;
 mod regions;
 pub(super) mod runs;
 
+use std::io::{Read, Seek};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use clinch_client::RoutedCall;
 use clinch_gateway::{Backend as _, RouteRequest};
-use clinch_runner::HostedActor;
+use clinch_runner::{DatabaseFile, HostedActor};
 use clinch_shard::images::{Name, Plan, Present, Reply, Step};
 use clinch_types::{
     ActorError, ActorInfo, CallError, CallOp, CreateSpec, Key, Target, code, codec, group, hosted,
@@ -22,7 +23,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{NodeBackend, invalid};
+use crate::images::database::Database;
+use crate::images::edit::blocking;
 use crate::images::export::{self, Wanted};
+use crate::images::file::Copies;
 use crate::images::import::{Image, Options};
 use crate::images::session::Session;
 use crate::images::{Owners, Request, malformed, scratch};
@@ -179,7 +183,14 @@ pub(super) async fn fork(
         let found = image.actors.first().filter(|found| found.identity.id == actor.id);
         let found =
             found.context("the actor was destroyed or replaced meanwhile, or its state is damaged")?;
-        let (work, sends) = (found.pending_work().join(", "), found.sends);
+        let (mut work, sends) = (found.pending_work().join(", "), found.sends);
+        let may_have_rows = found.identity.name.is_hosted() && found.kv_bytes > 0;
+        if may_have_rows && work.is_empty() && !asked.run_pending_work {
+            let count = move || work_in_database(&mut image.file).map(|found| (image, found));
+            (image, work) = blocking(count)
+                .await
+                .context("the pending work of the actor cannot be read: set run_pending_work to fork it with any that it has")?;
+        }
         ensure!(
             work.is_empty() || asked.run_pending_work,
             "the fork would also run the pending work of the actor ({work}): set run_pending_work to allow that"
@@ -190,6 +201,16 @@ pub(super) async fn fork(
         Ok(json!({ "actor_id": id, "key": name.key.escaped(), "dropped_sends": sends }))
     };
     forked.await.map_err(answerable)
+}
+
+/// The work that RivetKit has stored for the TypeScript actor in an image. Empty if there is none.
+fn work_in_database(image: impl Read + Seek) -> anyhow::Result<String> {
+    let (_, copy) = Copies::new(image)?.actor()?.context("its image is empty")?;
+    let database = Database::of(&copy)?;
+    Ok(match DatabaseFile(database.path()).work()?.len() {
+        0 => String::new(),
+        count => format!("schedules, messages and workflows: {count}"),
+    })
 }
 
 fn answerable(error: anyhow::Error) -> ActorError {
