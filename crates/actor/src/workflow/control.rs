@@ -265,6 +265,10 @@ fn change(turn: &Arc<Turn>, name: &str, command: &Command) -> Result<bool, Error
             let arguments = Kv::new(turn).get_bytes(records::arguments_key(name))?;
             return start(turn, name, arguments.unwrap_or_default().into(), true).map(|_| true);
         }
+        (Command::Discard, Phase::Failed(failure)) if !failure.is_discarded() && !failure.is_cancelled() => {
+            head.discard(name);
+            return head.write(turn, name).map(|()| true);
+        }
         (_, Phase::Done(_) | Phase::Failed(_))
         | (Command::Cancel, Phase::Undoing(_))
         | (Command::Start(_) | Command::Plan, _) => return Ok(false),

@@ -165,7 +165,8 @@ impl<R> FlowHandle<R> {
         self.command(Command::Resume)
     }
 
-    /// Ends the run without the steps of `on_failure`: for a parked run that no code can continue. Returns `false` if it has ended.
+    /// Ends the run without the steps of `on_failure`: for a parked run that no code can continue. A failed run gets the error
+    /// `workflow.discarded`, of which the inspector does not warn. Returns `false` if the run is done, cancelled or discarded.
     pub fn discard(&self) -> Call<bool> {
         self.command(Command::Discard)
     }

@@ -70,12 +70,16 @@ impl Head {
         matches!(self.phase, Phase::Done(_) | Phase::Failed(_))
     }
 
+    /// A failed run keeps the code and the message of its error.
     pub(super) fn discard(&mut self, name: &str) {
-        let error = Error::new(
-            GROUP,
-            "discarded",
-            format!("{name} was ended without undoing its steps"),
-        );
+        let message = match &self.phase {
+            Phase::Failed(Failure { error, .. }) => format!(
+                "{name} was discarded after it had failed with {}.{}: {}",
+                error.group, error.code, error.message
+            ),
+            _ => format!("{name} was ended without undoing its steps"),
+        };
+        let error = Error::new(GROUP, "discarded", message);
         (self.phase, self.parked) = (Phase::Failed(Failure::of(&error)), None);
     }
 
@@ -123,6 +127,10 @@ impl Failure {
 
     pub(super) fn is_cancelled(&self) -> bool {
         self.error.is(GROUP, "cancelled")
+    }
+
+    pub(super) fn is_discarded(&self) -> bool {
+        self.error.is(GROUP, "discarded")
     }
 
     /// The hash of all that the function can learn from it.

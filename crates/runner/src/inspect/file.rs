@@ -98,6 +98,18 @@ impl DatabaseFile<'_> {
         Ok(is_unfinished)
     }
 
+    /// As [`DatabaseFile::cancel_workflow`], but a failed workflow becomes a cancelled one, too. Returns whether anything has changed.
+    pub fn discard_workflow(&self) -> Result<bool, Error> {
+        if self.workflow_status()?.as_deref() != Some("failed") {
+            return self.cancel_workflow();
+        }
+        // A cancelled run continues only if it has no error, so one that can continue loses it first.
+        if self.retry_plan()?.is_some_and(|plan| plan.refusal.is_none()) {
+            self.retry_workflow()?;
+        }
+        sql::write_guarded(self.0, vec![set_status(b"cancelled")]).map(|()| true)
+    }
+
     /// What [`DatabaseFile::retry_workflow`] would do. `None` unless the workflow has failed or was cancelled.
     pub fn retry_plan(&self) -> Result<Option<RetryPlan>, Error> {
         let rows = sql::read_guarded(self.0, workflow::QUERY)?;

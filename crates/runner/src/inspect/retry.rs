@@ -83,7 +83,9 @@ pub(super) fn plan(records: &[Record]) -> Read<Option<RetryPlan>> {
         .find(|one| run.attempts_of(one).is_some_and(|attempts| attempts.is_undone));
     let outcome = match (undone, &run.error) {
         (Some(step), _) => Err(format!("the rollback of {} has run", shown(&step.path))),
-        (None, Some(_)) if is_cancelled => Err("it was cancelled during its rollback".to_owned()),
+        (None, Some(_)) if is_cancelled => {
+            Err("it was cancelled during its rollback, or discarded when it could not continue".to_owned())
+        }
         (None, Some(error)) => run.revive(&[], error, &mut plan),
         (None, None) => Ok(()),
     };
@@ -379,7 +381,7 @@ mod tests {
             (
                 "cancelled",
                 &undone_by_hand,
-                "it was cancelled during its rollback",
+                "it was cancelled during its rollback, or discarded when it could not continue",
             ),
         ] {
             assert_eq!(plan_of(status, error, steps).refusal.as_deref(), Some(why));

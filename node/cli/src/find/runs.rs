@@ -115,6 +115,7 @@ impl Chosen<'_> {
         }
         edit_hosted(&self.common.remote, &self.actor.name, move |file| match command {
             "retry" => file.retry_workflow(),
+            "discard" => file.discard_workflow(),
             _ => file.cancel_workflow(),
         })
         .await

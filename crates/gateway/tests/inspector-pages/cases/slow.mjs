@@ -19,6 +19,8 @@ export default {
 		await page.row("deliver").getByRole("link", { name: "late" }).click();
 		await page.part("Exceptions").getByText("the carrier is closed").first().waitFor();
 		await page.isSound("rust-run");
+		await page.confirm("Workflows", "Discard", "Accept that deliver has failed?");
+		await page.part("Workflows").getByText("discarded after it had failed").first().waitFor();
 		await page.confirm("Workflows", "Retry", "Continue deliver at ship? Finished steps do not run again.");
 		await statusOf(page, "done");
 		assert.deepEqual(JSON.parse(await page.part("State").getByLabel("State").inputValue()), { labels: 1 });

@@ -89,7 +89,7 @@ const scenarios = {
 		run("actors state desk a --replace state.json");
 		run("actors sql desk a --write", "DELETE FROM _rivet_queue");
 		run("actors sql desk a --export a.db");
-		for (const [command, status] of [["retry", "running"], ["discard", "cancelled"], ["retry", "running"]]) {
+		for (const [command, status] of [["discard", "cancelled"], ["retry", "running"], ["discard", "cancelled"], ["retry", "running"]]) {
 			run(`workflows ${command} desk a`);
 			await untilRun(status);
 		}

@@ -281,6 +281,22 @@ async fn resume_refuses_a_run_that_was_undone_and_retry_starts_a_new_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn failed_run_is_discarded_once_and_repeats_nothing() {
+    let (_engine, payer) = start(&["ship"]);
+    let run = || payer.refunded_run();
+    let code = code_of(payer.refunded(false).await);
+    assert!(run().discard().await.unwrap());
+    assert!(!run().discard().await.unwrap());
+    let error = run().result().await.unwrap_err();
+    assert!(
+        error.is("workflow", "discarded") && error.message().contains(&code),
+        "{error}"
+    );
+    assert_eq!(code_of(run().resume().await), "workflow.cannot_resume");
+    assert_eq!(called(), ["charge", "ship", "refund"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn plan_at_layout_9_warns_once_the_calls_of_the_failed_step_are_forgotten() {
     let (engine, payer) = start(&["inner"]);
     engine.set_newest_layout(false);

@@ -34,6 +34,7 @@ enum Command {
     Plan,
     Retry,
     Cancel,
+    Discard,
 }
 
 pub(in crate::api) async fn command(
@@ -57,7 +58,7 @@ pub(in crate::api) async fn command(
     let _alone = alone(&node.editing).await?;
     let answer = match command {
         Command::Plan => Box::pin(plan(node, name)).await,
-        Command::Retry | Command::Cancel => Box::pin(change(node, &name, command)).await,
+        Command::Retry | Command::Cancel | Command::Discard => Box::pin(change(node, &name, command)).await,
     };
     answer.map_err(answerable)
 }
@@ -82,9 +83,11 @@ async fn plan(node: &NodeBackend, name: Name) -> anyhow::Result<Value> {
 
 async fn change(node: &NodeBackend, name: &Name, command: Command) -> anyhow::Result<Value> {
     let change = move |actor: &mut ActorCopy| {
-        in_database(actor, |file| match command == Command::Retry {
-            true => file.retry_workflow().map_err(refusal),
-            false => file.cancel_workflow().map_err(refusal),
+        in_database(actor, |file| match command {
+            Command::Plan => Ok(false),
+            Command::Retry => file.retry_workflow().map_err(refusal),
+            Command::Cancel => file.cancel_workflow().map_err(refusal),
+            Command::Discard => file.discard_workflow().map_err(refusal),
         })
     };
     let is_changed = edit(node, name, BYTES_MAX, change).await?;

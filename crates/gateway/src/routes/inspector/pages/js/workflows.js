@@ -103,17 +103,20 @@ export function workflowsPart({ path, managed, isRust, refresh }) {
 		return made;
 	}
 	/** @param {any} run */
-	function buttonsOf({ name, status }) {
+	function buttonsOf({ name, status, error }) {
 		/** @param {...string} all */
 		const is = (...all) => all.includes(status);
+		const isOpen = is("failed") && !error?.startsWith("workflow.discarded");
+		const discard = isOpen && button(name, "discard", "Discard", `Accept that ${name} has failed? The overview then stops warning of it.`);
 		if (!isRust) {
 			const cancel = `Cancel ${name}? Its steps are not undone, and the actor stops for a moment.`;
-			return [is("failed", "cancelled") && button(name, "retry", "Retry"), is("running", "undoing") && button(name, "cancel", "Cancel the run", cancel)];
+			return [is("failed", "cancelled") && button(name, "retry", "Retry"), is("running", "undoing") && button(name, "cancel", "Cancel the run", cancel), discard];
 		}
 		return [
 			!is("done") && button(name, "retry", "Retry"),
 			is("running", "parked") && button(name, "cancel", "Cancel the run", `Cancel ${name}, and undo its steps?`),
 			is("parked", "undoing") && button(name, "discard", "Discard", `End ${name} without undoing its steps?`),
+			discard,
 		];
 	}
 	/** @param {any} run */
