@@ -42,6 +42,7 @@ fn sql_command_writes_only_with_its_flag_and_its_rows_survive_a_kill() {
         shown.contains("b:4") && shown.contains("NULL    x'00ff'  9007199254740993"),
         "{shown}"
     );
+    assert!(acme(&["SELECT -9e999 AS least"]).contains("-inf"));
     assert!(shown.contains("a'; --") && !shown.contains('\u{1b}'), "{shown}");
     let url = format!(
         "{gateway}/gateway/tenant/inspector/database/execute?rvt-namespace=default&rvt-method=get&rvt-key=acme"

@@ -17,6 +17,14 @@ struct Answer {
     changes: u64,
 }
 
+/// JSON has no infinity, and null would read as `NULL`. A search shows the same text.
+fn shown(value: Value) -> Value {
+    match value {
+        Value::Float(number) if !number.is_finite() => Value::Text(number.to_string()),
+        other => other,
+    }
+}
+
 impl SqlStatement {
     /// The answer as CBOR. `run` gets the parameters, and runs the statements.
     ///
@@ -49,7 +57,9 @@ impl SqlStatement {
         })?;
         let columns = distinct(ran.columns);
         let last = rows.drain(rows.len() - ran.rows..);
-        let rows = last.map(|values| named(&columns, values)).collect();
+        let rows = last
+            .map(|values| named(&columns, values.into_iter().map(shown)))
+            .collect();
         encode(&Answer {
             columns,
             rows,
