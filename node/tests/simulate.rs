@@ -1,5 +1,7 @@
 //! Simulated clusters like those of users: with their own actors, virtual time and manual faults.
 
+#[path = "simulate/full_region.rs"]
+mod full_region;
 #[path = "simulate/reads.rs"]
 mod reads;
 #[path = "simulate/slow_actions.rs"]

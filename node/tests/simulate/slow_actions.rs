@@ -190,7 +190,7 @@ fn check(sim: &mut Simulation, fast_max: Duration) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn ask(sim: &mut Simulation, method: &str, path: &str, body: &Value) -> anyhow::Result<Value> {
+pub(super) fn ask(sim: &mut Simulation, method: &str, path: &str, body: &Value) -> anyhow::Result<Value> {
     let (machine, node) = (sim.machine(0), sim.node(0).context("the node is off")?);
     let request = HttpRequest::new(method, path).json(body);
     let response = sim.wait(machine, async move { request.send(node.dial()).await })??;
@@ -272,7 +272,7 @@ fn stop_cuts_off_an_action_that_has_run_for_30_s() -> anyhow::Result<()> {
 }
 
 /// A cluster with a copy of its namespace in a second region.
-fn with_copy(seed: u64) -> anyhow::Result<Simulation> {
+pub(super) fn with_copy(seed: u64) -> anyhow::Result<Simulation> {
     let mut sim = registry().simulate(seed).nodes(1).gateways(1).shards(2).start()?;
     let add = json!({ "name": "us", "number": 1, "first": "eu" });
     until(&mut sim, "the region is added", |sim| {
@@ -285,7 +285,7 @@ fn with_copy(seed: u64) -> anyhow::Result<Simulation> {
 }
 
 /// Takes the namespace to the region of its copy.
-fn switch(sim: &mut Simulation) -> anyhow::Result<()> {
+pub(super) fn switch(sim: &mut Simulation) -> anyhow::Result<()> {
     let path = "/cluster/switches/default";
     ask(sim, "PUT", path, &json!({ "to": "us" }))?;
     until(sim, "the switch ends", |sim| {
