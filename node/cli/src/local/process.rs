@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
-/// How long the rest of a killed group may take to end. A process that nobody reaps stays in its group.
+/// How long to wait for the other processes of a killed group. The wait needs a limit: a dead process stays in its group until it is reaped.
 const KILL_MAX: Duration = Duration::from_secs(2);
 
 /// The signals that a process can receive.
@@ -61,7 +61,7 @@ impl Process {
         Self::spawn(command).with_context(|| format!("running {}", program.display()))
     }
 
-    /// Starts a command that reads nothing.
+    /// Starts a command without standard input.
     pub fn spawn(mut command: Command) -> io::Result<Self> {
         command.stdin(Stdio::null()).kill_on_drop(true);
         // In its own process group it does not receive Ctrl-C of the terminal: the parent stops it gracefully.
@@ -77,7 +77,7 @@ impl Process {
         tokio::spawn(async move {
             let end = poll_fn(|cx| match watched.upgrade() {
                 Some(child) => pin!(child.lock().wait()).poll(cx).map(Result::ok),
-                // Every handle of the process is dropped.
+                // The `Process` was dropped, so nobody waits for the status.
                 None => std::task::Poll::Ready(None),
             });
             if let Some(status) = end.await {
@@ -92,12 +92,12 @@ impl Process {
         self.pid
     }
 
-    /// `None` while it runs.
+    /// Its exit status, or `None` while it runs.
     pub fn exited(&self) -> Option<ExitStatus> {
         *self.exit.borrow()
     }
 
-    /// Each signal but `Terminate` reaches its whole group, because the node may be the child of a script.
+    /// Sends `Terminate` to the process alone, and other signals to its whole group, because the node may be the child of a script.
     ///
     /// # Errors
     /// When the process has ended.
@@ -131,7 +131,7 @@ impl Process {
         }
     }
 
-    /// Waits for the end of all that [`Signal::Kill`] has reached.
+    /// After [`Signal::Kill`], waits until the process and the others of its group have ended.
     pub(super) async fn wait_killed(&self) {
         self.wait().await;
         let _unless_unreaped = tokio::time::timeout(KILL_MAX, self.wait_group()).await;
@@ -152,7 +152,7 @@ impl Process {
         group.is_some_and(|group| rustix::process::kill_process_group(group, signal).is_ok())
     }
 
-    /// Stops what the process has left behind. Call it as soon as the process has ended.
+    /// Sends `SIGTERM` to the processes that are left in its group. Call it as soon as the process has ended: later its id may be reused.
     pub fn end_group(&self) {
         self.signal_group(rustix::process::Signal::TERM);
     }
@@ -168,7 +168,7 @@ impl Process {
         if self.exited().is_some() {
             return;
         }
-        // Only the process itself gets the signal at first. It may pass it on, and a second one would end RivetKit without saving.
+        // At first only the process itself gets `SIGTERM`. It may pass that on to its children, and RivetKit exits without saving at a second one.
         self.signal_group(Signal::CONT);
         let _has_ended = self.signal(self::Signal::Terminate);
         let ended = async {
@@ -205,7 +205,7 @@ fn end_with_parent(command: &mut Command) {
     // is allocated, and the errors have no text.
     unsafe {
         command.pre_exec(move || {
-            // Root may be creating files for another user. If `exec` had to reset these ids, it would clear the signal.
+            // Root may have taken another user's ids to create files. Reset them first: if `exec` did that, it would clear the parent-death signal.
             if libc::geteuid() == 0 {
                 libc::setfsuid(0);
                 libc::setfsgid(libc::getegid());

@@ -1,7 +1,7 @@
 //! An OpenAPI description of actors, from which standard generators make clients.
 //!
 //! Invariant: a schema describes a value as the gateway reads or writes it in the encoding `plain`. A type without a schema does not
-//! compile, and the description names the actors that it leaves out. This file collects what `#[actor(openapi)]` tells.
+//! compile, and the description names the actors that it leaves out. The code of `#[actor(openapi)]` adds each action here.
 //! Not here: paths and parameters (`document`), the names of schemas (`components`), their form (`portable`).
 
 mod components;
@@ -82,7 +82,7 @@ impl Registry {
     note = "derive it beside serde's traits: `#[derive(schemars::JsonSchema)]`"
 )]
 pub trait InOpenApi {
-    /// The schema. Defines the types it refers to.
+    /// The schema of this type. Those of the types inside it are added to `generator`.
     fn schema(generator: &mut SchemaGenerator) -> Value;
 }
 
@@ -107,13 +107,13 @@ impl JsonSchema for Any {
     }
 }
 
-/// One for each direction, because serde may read a type otherwise than it writes it.
+/// Requests and responses have separate schemas, because serde can read and write one type in different forms.
 struct Generators {
     requests: SchemaGenerator,
     responses: SchemaGenerator,
 }
 
-/// What an actor type has told.
+/// The actions and the input of one actor type.
 #[derive(Default)]
 struct Described {
     actions: Vec<Action>,
@@ -129,7 +129,7 @@ struct Action {
     name: &'static str,
     docs: &'static [&'static str],
     arguments: Vec<(&'static str, Value)>,
-    /// The name of the further arguments, and the schema of each.
+    /// The name of its `Rest` parameter, and the schema of one item of that.
     rest: Option<(&'static str, Value)>,
     result: Value,
     errors: Option<Errors>,
@@ -149,7 +149,7 @@ pub struct ActorApi<'a> {
     actor: Described,
 }
 
-/// Describes an actor type.
+/// The generated function that adds the actions of an actor type to its description.
 pub type TellApi = fn(&mut ActorApi<'_>);
 
 impl ActorApi<'_> {
@@ -199,7 +199,7 @@ impl ActionApi<'_> {
         self
     }
 
-    /// Adds the further arguments.
+    /// Adds a `Rest` parameter, which takes all remaining arguments.
     #[must_use]
     pub fn rest<T: InOpenApi>(mut self, name: &'static str) -> Self {
         let schema = T::schema(&mut self.generators.requests);
@@ -223,11 +223,12 @@ pub trait ErrorInOpenApi {
     /// The name of the enum.
     const NAME: &'static str;
 
-    /// Its variants. Defines the types they refer to.
+    /// The schemas of its variants. Those of the types inside them are added to `generator`.
     fn variants(generator: &mut SchemaGenerator) -> ErrorSchemas;
 }
 
-/// The error type of an action. Generated code calls `add_to`, which is the method of [`Undescribed`] unless `E` is a [`UserError`].
+/// Adds the errors of an action to its description. Generated code calls `add_to` for any error type `E`. Rust chooses the method below
+/// if `E` is a [`UserError`], and otherwise that of [`Undescribed`].
 pub struct Raised<E>(pub PhantomData<E>);
 
 impl<E: UserError> Raised<E> {
@@ -245,7 +246,7 @@ impl<E: UserError> Raised<E> {
     }
 }
 
-/// See [`Raised`].
+/// The fallback of [`Raised`] for an error type that is no [`UserError`].
 pub trait Undescribed {
     /// Adds nothing.
     fn add_to<'a>(&self, signature: ActionApi<'a>) -> ActionApi<'a> {

@@ -1,6 +1,6 @@
 //! Keeps the file of one namespace in step with its definitions, and deletes it when it is damaged or no longer needed.
 //!
-//! Invariant: no table is deleted before its follower has ended, and before queries can see that it changes.
+//! Invariant: a table is deleted only after its follower has ended, and after [`Kept`] has told queries that the views are changing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ use super::actor::READ;
 use super::follower::{Follower, Progress};
 use super::{ANSWER_MAX, Ask, Definitions, NodeViews, unavailable};
 
-/// How often the file is looked at, the definitions are read, and the WAL is emptied.
+/// How often the keeper compares the file with its definitions, reads the definitions again, and empties the WAL.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const READ_EVERY: Duration = Duration::from_secs(5);
 const TRUNCATE_EVERY: Duration = Duration::from_secs(60);
@@ -32,7 +32,7 @@ const TRUNCATE_EVERY: Duration = Duration::from_secs(60);
 pub(super) struct Kept {
     /// The file, and the views that it has. `None` while they change.
     pub(super) file: Option<(Arc<ViewFile>, Definitions)>,
-    /// Counts these changes.
+    /// How often the views have begun to change.
     pub(super) changes: u64,
     pub(super) views: BTreeMap<String, Progress>,
     /// Why the last change has failed.
@@ -41,7 +41,7 @@ pub(super) struct Kept {
 }
 
 impl Kept {
-    /// What stops the file, or else the view.
+    /// The error that stops the whole file. Without one, the error that stops this view.
     pub(super) fn problem_of<'a>(&'a self, view: Option<&'a Progress>) -> Option<&'a ActorError> {
         self.problem.as_ref().or_else(|| view?.problem.as_ref())
     }
@@ -50,24 +50,24 @@ impl Kept {
 pub(super) struct Keeper {
     node: NodeId,
     pub(super) namespace: String,
-    /// The latest definitions, with the ticket from before they were read.
+    /// The latest definitions. Their ticket was drawn before they were read, so that a slow read replaces no later one.
     wanted: watch::Sender<Option<(u64, Definitions)>>,
     pub(super) kept: watch::Sender<Kept>,
     /// The nodes with a replica of the built-in actor. `None` until they are known.
     replicas: Mutex<Option<BTreeSet<NodeId>>>,
-    /// Lets the file keep its cache until that is emptied with the WAL.
+    /// The permit to keep the file's cache between writes. It is returned whenever the WAL is emptied.
     cache: Mutex<Option<OwnedSemaphorePermit>>,
 }
 
-/// What only the task of a keeper has.
+/// The open file and its followers. Only the task of the keeper uses them.
 #[derive(Default)]
 struct Open {
     file: Option<Arc<ViewFile>>,
-    /// With the text of its definition.
+    /// For each view, the text of its definition and the task that fills it.
     followers: BTreeMap<String, (String, Tasks)>,
 }
 
-/// The database comes last, so that no WAL outlasts it.
+/// The files of a database, in the order of their deletion: a crash in between must leave no WAL without its database.
 fn parts_of(path: &Path) -> [PathBuf; 3] {
     ["db-wal", "db-shm", "db"].map(|end| path.with_extension(end))
 }
@@ -120,7 +120,7 @@ impl Keeper {
         cache.is_some()
     }
 
-    /// Takes these definitions, unless it has later ones.
+    /// Takes these definitions, unless the present ones have a later ticket.
     pub(super) fn offer(&self, ticket: u64, definitions: &Definitions) {
         self.wanted.send_if_modified(|wanted| match wanted {
             Some((known, _)) if *known > ticket => false,
@@ -207,7 +207,7 @@ impl Keeper {
         self.offer(ticket, &wanted.unwrap_or_default());
     }
 
-    /// Returns when the file is deleted, and nobody wants it again.
+    /// Keeps the file in step with the definitions. Returns when there are none, and the file is deleted.
     async fn tend(self: &Arc<Self>, node: &Arc<NodeViews>) {
         let (mut offers, mut own, mut truncated) = (self.wanted.subscribe(), Open::default(), Instant::now());
         loop {
@@ -239,7 +239,7 @@ impl Keeper {
         }
     }
 
-    /// Lets the node forget this keeper, unless a turn has just offered views.
+    /// Removes this keeper from its node, unless new definitions have arrived meanwhile. Returns whether it is removed.
     fn leave(&self, node: &NodeViews) -> bool {
         let mut keepers = node.keepers.lock();
         let wants_none = matches!(&*self.wanted.borrow(), Some((_, wanted)) if wanted.is_empty());
@@ -269,7 +269,7 @@ impl Keeper {
         let (path, bytes_max) = (node.path_of(&self.namespace), node.parts.bytes_max);
         if is_damaged || wanted.is_empty() {
             let (path, file) = (path.clone(), own.file.take());
-            // Closing the file afterwards writes nothing into it.
+            // It is deleted before it is closed, because closing it would first copy the WAL into it.
             node.on_thread(move || delete(path.as_deref()).map(|()| drop(file)))
                 .await?;
         }
