@@ -1,7 +1,7 @@
 //! The routes that a program serves beside the gateway's.
 //!
-//! Invariant: they get no request for an actor, and none whose first segment the gateway uses. Only `/auth` is shared: programs have
-//! their logins there. `/views` is theirs if they have a route there.
+//! Invariant: they get no request for an actor, and none whose first segment the gateway uses. Only `/auth` and `/views` are shared:
+//! programs have their logins and their pages there.
 
 use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
@@ -11,6 +11,7 @@ use axum::extract::Request;
 use axum::response::Response;
 use clinch_types::code;
 use futures_util::FutureExt as _;
+use http::Method;
 
 use super::rows::built_in_routes;
 use crate::http::address;
@@ -28,6 +29,8 @@ pub(crate) struct AppRoutes {
     reserved: BTreeSet<&'static str>,
     /// The gateway's paths below `/auth`, without those that the program has, too.
     below_auth: BTreeSet<&'static str>,
+    /// Whether the gateway takes the requests for views. It does not if the program has a route below `/views`.
+    serves_views: bool,
 }
 
 impl AppRoutes {
@@ -45,21 +48,19 @@ impl AppRoutes {
                 "this route of the program gets no requests, because the gateway uses its first segment: move it, as to /api"
             );
         }
-        // The rows of views are the node's. A program that has routes there keeps them.
-        if described
+        let hides_views = described
             .split('"')
-            .any(|path| path.starts_with('/') && first_segment(path) == "views")
-        {
+            .any(|path| path.starts_with('/') && first_segment(path) == "views");
+        if hides_views {
             tracing::warn!(
                 "the routes of the program below /views hide those of the gateway, so `clinch views` fails: move them, as to /api"
             );
-        } else if router.is_some() {
-            reserved.insert("views");
         }
         let mut below_auth: BTreeSet<_> = built_in_routes().iter().map(|row| row.pattern).collect();
         below_auth
             .retain(|path| first_segment(path) == "auth" && !described.split('"').any(|own| own == *path));
         Self {
+            serves_views: router.is_some() && !hides_views,
             router,
             reserved,
             below_auth,
@@ -68,9 +69,12 @@ impl AppRoutes {
 
     /// Whether a request is for the program.
     pub(crate) fn take<B>(&self, request: &http::Request<B>) -> bool {
-        !self.reserved.contains(first_segment(request.uri().path()))
-            && !self.below_auth.contains(request.uri().path())
-            && !address::is_by_header(request.headers())
+        let path = request.uri().path();
+        let is_gateways = self.reserved.contains(first_segment(path))
+            || self.below_auth.contains(path)
+            || (self.serves_views && is_for_views(request.method(), path))
+            || address::is_by_header(request.headers());
+        !is_gateways
     }
 
     pub(crate) async fn answer(&self, gateway: &Gateway, request: Request) -> Response {
@@ -94,16 +98,45 @@ impl AppRoutes {
     }
 }
 
+/// Whether a request fits one of the node's rows for views. A program's fallback gets all others, such as `GET /views/home.html`.
+fn is_for_views(method: &Method, path: &str) -> bool {
+    match (method.as_str(), path.strip_prefix("/views")) {
+        ("GET" | "HEAD", Some("")) | ("POST", Some("/query")) => true,
+        ("PUT" | "DELETE", Some(name)) => name.rfind('/') == Some(0),
+        _ => false,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn views_belong_to_the_gateway_unless_the_program_has_a_route_there() {
-        let request = http::Request::get("/views/query").body(()).unwrap();
-        for (own, is_taken) in [("/api", false), ("/views/{page}", true)] {
-            let router = Router::new().route(own, axum::routing::get(async || "mine"));
-            assert_eq!(AppRoutes::new(Some(router)).take(&request), is_taken, "{own}");
+    fn gateway_takes_only_its_requests_for_views_and_none_if_the_program_has_a_route_there() {
+        let routes = |own| {
+            AppRoutes::new(Some(
+                Router::new().route(own, axum::routing::get(async || "mine")),
+            ))
+        };
+        let (elsewhere, there) = (routes("/api"), routes("/views/{page}"));
+        for (method, path, is_programs) in [
+            ("GET", "/views?namespace=default", false),
+            ("POST", "/views/query", false),
+            ("PUT", "/views/listings", false),
+            ("DELETE", "/views/listings", false),
+            ("GET", "/views/home.html", true),
+            ("GET", "/views/query", true),
+            ("POST", "/views/count", true),
+            ("PUT", "/views/shop/home.html", true),
+            ("PUT", "/viewsets", true),
+        ] {
+            let request = http::Request::builder()
+                .method(method)
+                .uri(path)
+                .body(())
+                .unwrap();
+            assert_eq!(elsewhere.take(&request), is_programs, "{method} {path}");
+            assert!(there.take(&request), "{method} {path}");
         }
     }
 }
