@@ -110,7 +110,15 @@ pub(crate) fn screen(gateway: &Gateway, request: &mut Request, allowed: &[String
         return Err(HttpError::new(group::AUTH, code::FORBIDDEN, reason));
     }
     let has_tls = gateway.config.cert.is_some();
-    cookies::drop_foreign(request.headers_mut(), allowed, has_tls, || is_open(gateway));
+    if cookies::drop_foreign(request.headers_mut(), allowed, has_tls, || is_open(gateway)) {
+        // A refusal would break pages that use only a token: RivetKit's client always sends cookies.
+        gateway.first_foreign_cookie.call_once(|| {
+            tracing::warn!(
+                origin = cors::origin_of(request.headers()),
+                "the cookies of a page of another origin were dropped: if it logs in with them, list it in `http.allowed-origins`"
+            );
+        });
+    }
     Ok(())
 }
 

@@ -48,6 +48,8 @@ pub(crate) struct Gateway {
     pub(crate) open_to: OpenTo,
     /// Warns of the first request that `open_to` refuses.
     pub(crate) first_stranger: Once,
+    /// Warns of the first request that loses its cookies.
+    pub(crate) first_foreign_cookie: Once,
     pub(crate) metrics: RequestMetrics,
     pub(crate) bodies: Bodies,
     pub(crate) table: Table,
@@ -74,6 +76,7 @@ impl Gateway {
         Self {
             open_to,
             first_stranger: Once::new(),
+            first_foreign_cookie: Once::new(),
             metrics: RequestMetrics::new(),
             bodies: Bodies::new(&config),
             unknown_callers: UnknownCallers::default(),

@@ -8,23 +8,21 @@ use http::header::{COOKIE, HOST, ORIGIN, REFERER, SEC_WEBSOCKET_KEY};
 use super::cors::{self, SEC_FETCH_SITE};
 
 /// Removes the cookies, unless the request is from a program, the gateway's own origin or a listed one. If the gateway `is_open`, a
-/// page on localhost keeps them, too.
+/// page on localhost keeps them, too. Returns whether it has removed any.
 pub(crate) fn drop_foreign(
     headers: &mut HeaderMap,
     allowed: &[String],
     has_tls: bool,
     is_open: impl Fn() -> bool,
-) {
+) -> bool {
     // Any site can give a frame the origin `null`.
     let is_trusted = |origin: &str| {
         origin != "null" && cors::is_listed(origin, allowed) || cors::is_local(origin) && is_open()
     };
-    if headers.contains_key(COOKIE)
+    headers.contains_key(COOKIE)
         && !is_own(headers, has_tls)
         && !cors::origin_of(headers).is_some_and(is_trusted)
-    {
-        headers.remove(COOKIE);
-    }
+        && headers.remove(COOKIE).is_some()
 }
 
 /// Whether a request is from a program, the address bar, or a page of the gateway. A name that an attacker resolves to the gateway does

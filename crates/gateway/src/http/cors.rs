@@ -93,7 +93,7 @@ pub(crate) enum Page {
 }
 
 /// The origin of the page that sends a request. Requests for images and links have it only in `Referer`.
-pub(super) fn origin_of(headers: &HeaderMap) -> Option<&str> {
+pub(crate) fn origin_of(headers: &HeaderMap) -> Option<&str> {
     if let Some(origin) = headers.get(ORIGIN) {
         return origin.to_str().ok();
     }

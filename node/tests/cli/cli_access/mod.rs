@@ -1,6 +1,7 @@
 //! Tokens, certificates, settings and namespaces change while the nodes run.
 
 mod certificates;
+mod cookies;
 mod examples;
 mod guide;
 mod namespaces;
