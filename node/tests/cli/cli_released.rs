@@ -15,6 +15,7 @@
 //!
 //! `three-nodes.tar.gz` is `first.tar.gz` with two more nodes, 100 more in each counter, and a split under way. It has layout 2 and 3, and
 //! `cli_layouts.rs` opens it. `layout-10.tar.gz` is a cluster that has risen from `layout-6.tar.gz`, beside a backup of it.
+//! `forms-10.tar.gz` has the records that are new in layout 10: `.ci/fixture` writes it, and `cli_stored_forms.rs` opens it.
 //!
 //! `layout-8.tar.gz` has causes: of a paused purchase with a queued approval, and of a schedule.
 //! `page-patches.tar.gz`: layout 8, with an SQL database whose pages have patches, in the store and in the log.

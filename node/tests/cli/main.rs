@@ -55,6 +55,8 @@ mod cli_setup;
 mod cli_sick_machines;
 mod cli_sql;
 mod cli_storage;
+#[cfg(feature = "sql")]
+mod cli_stored_forms;
 mod cli_stuck;
 mod cli_test;
 mod cli_tools;

@@ -5,7 +5,9 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use super::{PATIENCE, Running, calm, clinch, free_base, run_command, stdout_of, text, wait_until};
+use super::{
+    PATIENCE, Running, calm, free_base, on_its_own, program, run_command, stdout_of, text, wait_until,
+};
 
 /// The query that creates an actor, up to its key.
 pub(crate) const MAKE: &str = "rvt-namespace=default&rvt-method=getOrCreate&rvt-runner=default&rvt-key";
@@ -76,8 +78,14 @@ impl<D: AsRef<Path>> Nodes<D> {
     }
 
     pub(crate) fn start(&self, node: u16, settings: &str) -> Running {
-        let file = self.configure(node, settings);
-        let command = clinch(&["start", "--config", file.to_str().unwrap()]);
+        self.start_program(program(), node, settings)
+    }
+
+    pub(crate) fn start_program(&self, program: &Path, node: u16, settings: &str) -> Running {
+        let mut command = on_its_own(Command::new(program));
+        command
+            .args(["start", "--config"])
+            .arg(self.configure(node, settings));
         Running::start_command(command, self.dir.as_ref().join(format!("{node}.log")))
     }
 
