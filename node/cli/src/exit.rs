@@ -4,6 +4,10 @@ use std::process::ExitCode;
 
 use clinch_types::{ActorError, code, group, text};
 
+/// What to do if a gateway does not know a request.
+pub(crate) const UPGRADE: &str =
+    "if the gateway runs an earlier release, upgrade its node, or choose another with --gateway";
+
 /// The result of a command.
 pub type Outcome<T = ()> = Result<T, Failure>;
 
@@ -98,6 +102,14 @@ impl From<ActorError> for Failure {
             error: anyhow::Error::msg(said),
         }
     }
+}
+
+/// Adds the remedy to the error of a route that the last release lacks.
+pub(crate) fn of_new_route(mut error: ActorError) -> ActorError {
+    if error.is("api", code::NOT_FOUND) || error.is("api", "method_not_allowed") {
+        error.message = format!("{}: {UPGRADE}", error.message);
+    }
+    error
 }
 
 /// Adds the kind to an error.

@@ -28,6 +28,7 @@ mod cli_https;
 mod cli_idempotency;
 #[cfg(feature = "sql")]
 mod cli_images;
+mod cli_last_release;
 mod cli_layouts;
 mod cli_losses;
 mod cli_machines;

@@ -9,7 +9,7 @@ use http::Method;
 use serde_json::{Map, Value, json};
 
 use super::status::cell;
-use crate::exit::{Failure, Outcome};
+use crate::exit::{Failure, Outcome, UPGRADE};
 use crate::remote::Common;
 use crate::terminal::{Progress, say, table};
 use crate::typed::{Ask as _, WithJson};
@@ -307,6 +307,12 @@ pub(crate) async fn pools(args: &PoolsArgs) -> Outcome {
                 .client()?
                 .ask::<PoolDetails>(Method::PUT, &path_of(of, name), Some(&settings))
                 .await?;
+            // The last release ignores settings that it does not know.
+            if (*allow_plain || *no_allow_plain) && answer.json["pool"]["allow_plain"].is_null() {
+                return Err(Failure::failed(format!(
+                    "pool {name:?} has the other settings, but none for plain runners: {UPGRADE}"
+                )));
+            }
             if serverless.is_some() && answer.names.is_empty() {
                 say("note: the URL has named no actors yet. A call says why");
             }

@@ -11,7 +11,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use crate::duration;
-use crate::exit::{Failure, Outcome};
+use crate::exit::{Failure, Outcome, of_new_route};
 use crate::find::actors::arguments;
 use crate::find::{text_of, warn_of_values};
 use crate::remote::Common;
@@ -124,14 +124,20 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         Command::Sql(args) => sql(args).await,
         Command::Ls(of) => {
             let client = of.common.remote.client()?;
-            let list = client.get::<ViewList>(&of.path("/views")).await?;
+            let list = client
+                .get::<ViewList>(&of.path("/views"))
+                .await
+                .map_err(of_new_route)?;
             let rows = Vec::from_iter(list.views.iter().map(row));
             let head = ["VIEW", "TYPE", "COLUMNS", "UNREADABLE", "FILE", "STATE"];
             of.common.show(&list.json, &table(&head, &rows))
         }
         Command::Rm { view, of } => {
             let client = of.common.remote.client()?;
-            let answer = client.request(Method::DELETE, &of.path_of(view), None).await?;
+            let answer = client
+                .request(Method::DELETE, &of.path_of(view), None)
+                .await
+                .map_err(of_new_route)?;
             of.common
                 .show(&answer, &format!("removed view {}", visible(view)))
         }
@@ -181,7 +187,8 @@ async fn create(args: &Create) -> Outcome {
     }
     let answer = client
         .request(Method::PUT, &of.path_of(view), Some(&body))
-        .await?;
+        .await
+        .map_err(of_new_route)?;
     let (path, nothing) = (of.path("/views/query"), json!(Select::of_nothing(view)));
     // The node waits for some seconds before it says that the view is being built.
     while let Err(error) = client.request(Method::POST, &path, Some(&nothing)).await {
@@ -203,7 +210,10 @@ async fn sql(args: &Sql) -> Outcome {
         max_age_ms: args.max_age.map(|age| age.as_millis() as u64),
     });
     let (client, path) = (args.of.common.remote.client()?, args.of.path("/views/query"));
-    let answer = client.ask::<ViewRows>(Method::POST, &path, Some(&body)).await?;
+    let answer = client
+        .ask::<ViewRows>(Method::POST, &path, Some(&body))
+        .await
+        .map_err(of_new_route)?;
     let cell = |value: &Value| match value {
         Value::Null => "NULL".to_owned(),
         other => text_of(other),

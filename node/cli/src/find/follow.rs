@@ -11,7 +11,7 @@ use clinch_types::{ActorError, group, http_status};
 use serde_json::{Value, json};
 
 use super::Search;
-use crate::exit::{Failure, Outcome};
+use crate::exit::{Failure, Outcome, of_new_route};
 use crate::terminal::say;
 
 /// The pause before a server is asked again.
@@ -74,7 +74,7 @@ impl Pages {
                 Err(error) => error,
             };
             if !self.has_begun || !matches!(http_status(&error.group, &error.code), 429 | 502..=504) {
-                return Err(error);
+                return Err(of_new_route(error));
             }
             self.note_delay(error.code.clone(), &format!("its gateway: {error}"));
             tokio::time::sleep(AGAIN).await;
