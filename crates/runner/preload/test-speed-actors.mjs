@@ -97,6 +97,7 @@ const busy = actor({
       await c.db.transaction(() => c.state.count++, { experimental: { includeState: true } });
       c.state.count += step - 1;
     },
+    addLater: (c) => void setTimeout(() => c.state.count++, 50),
     sleep: (c) => c.sleep(),
     async overfillAfter(c, steps) {
       await busy.config.actions.addAndSave(c, steps);
@@ -136,6 +137,26 @@ const counting = (completable) => actor({
   actions: { read: (c) => c.state.count, sendAll: async (c, bodies) => void (await sendAll(c, bodies)) },
 });
 
+/** `receive` saves through RivetKit, so that the next save is a quick one. */
+const oneByOne = actor({
+  state: { count: 0, received: 0 },
+  queues: { jobs: queue() },
+  createVars: () => ({}),
+  actions: {
+    read: (c) => c.state.count,
+    async receive(c) {
+      await c.queue.send("jobs", 0);
+      c.vars.message = await c.queue.next({ completable: true });
+      c.state.received++;
+    },
+    takeAll: async (c) => (await c.queue.nextBatch({ timeout: 0 })).length,
+    async complete(c) {
+      c.state.count++;
+      await c.vars.message.complete();
+    },
+  },
+});
+
 const large = actor({
   db: db({ onMigrate: async (sql) => void (await sql.execute("CREATE TABLE IF NOT EXISTS notes (body)")) }),
   actions: {
@@ -147,4 +168,4 @@ const large = actor({
   },
 });
 
-export const speedActors = { reassigning, busy, bulkSending, large, countingCompleted: counting(true), countingTaken: counting(false) };
+export const speedActors = { reassigning, busy, bulkSending, oneByOne, large, countingCompleted: counting(true), countingTaken: counting(false) };

@@ -1,10 +1,10 @@
 // The cases of test.mjs in which the preload spares work: proxies, statements, commits and pages.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
+import { on, once } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
 import { letProceed, next, open, rawSocket, staysAt } from "./test-clients.mjs";
-import { relay } from "./test-harness.mjs";
+import { PORT, relay } from "./test-harness.mjs";
 
 const range = (length) => [...Array(length).keys()];
 /** In pages. */
@@ -89,6 +89,23 @@ export const speed = {
     while ((await handle.read().catch(() => 6)) === 6) await delay(100);
     assert.equal(await handle.read(), 5);
   },
+  async "a change without an output is saved after quick saves"(key) {
+    const { handle, id } = await busyAt(key, 5);
+    await Promise.all([once(relay, `commit ${id}`), handle.addLater()]);
+  },
+  async "the inspector's WebSocket shows quick saves"(key) {
+    const { handle, id } = await busyAt(key, 5);
+    const socket = new relay.WebSocket(`ws://127.0.0.1:${PORT}/gateway/${id}/inspector/connect`);
+    const messages = on(socket, "message");
+    // The state is CBOR.
+    const shows = async (count) => {
+      while (!(await messages.next()).value[0].includes(`count${String.fromCharCode(count)}`));
+    };
+    await shows(5);
+    await handle.addAndSave([1, 1, 1]);
+    await shows(8);
+    socket.terminate();
+  },
   async "quick saves outlast a sleep"(key) {
     const { handle } = await busyAt(key, 5);
     await handle.sleep();
@@ -144,6 +161,20 @@ export const speed = {
     await staysAt(handle, 20);
   },
   "a completion shares the commit of the state": sharesCommit("countingCompleted", 1),
+  async "a completion whose shared commit is refused leaves its message"(key) {
+    const { handle, id } = await open("oneByOne", key);
+    await handle.receive();
+    relay.refuseNext(id);
+    await assert.rejects(handle.complete());
+    while ((await handle.read().catch(() => 1)) === 1) await delay(100);
+    assert.equal(await handle.takeAll(), 1);
+  },
+  async "the completion of a message that is gone still saves the state"(key) {
+    const { handle, id } = await open("oneByOne", key);
+    await handle.receive();
+    await handle.takeAll();
+    assert.equal(await commitsOf(id, () => handle.complete()), 1);
+  },
   "the deletion of a receipt shares the commit of the state": sharesCommit("countingTaken", 2),
 
   async "the cache holds a large database, unless the program has sized it"(key) {
@@ -167,6 +198,12 @@ export const speedKills = {
     const { handle } = await busyAt(key, 5);
     await handle.addAfterTransaction(-4);
     return () => staysAt(handle, 1);
+  },
+  async "state that a completion has brought along"(key) {
+    const { handle } = await open("oneByOne", key);
+    await handle.receive();
+    await handle.complete();
+    return async () => assert.deepEqual([await handle.read(), await handle.takeAll()], [1, 0]);
   },
   async "sends that have shared a commit"(key) {
     const { handle } = await open("bulkSending", key);

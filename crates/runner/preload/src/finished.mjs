@@ -1,7 +1,7 @@
 // Deletes a finished message, or its receipt, in the commit of the state that its work has changed.
 //
 // Invariant: triggers get their orders only when each save that can still commit has those changes, and the next save ends them.
-// The usual save and deletion happen all the same. They keep RivetKit's memory right, and the second has nothing left to commit.
+// The usual deletion happens all the same, and so does a save through RivetKit. They keep its memory right.
 
 /** @import { Buffer } from "node:buffer" */
 /** @import { Gate } from "./gate.mjs" */
@@ -16,7 +16,7 @@ const SET_UP = `
     DELETE FROM _rivet_meta WHERE key IN (SELECT value FROM clinch_finished, json_each(receipts));
     DELETE FROM clinch_finished;
   END`;
-const ORDER = "INSERT OR REPLACE INTO temp.clinch_finished VALUES (?, ?, ?)";
+const ORDER = "INSERT OR REPLACE INTO temp.clinch_finished VALUES (?1, ?2, ?3) RETURNING EXISTS (SELECT 1 FROM _rivet_queue WHERE id = CAST(?2 AS INTEGER))";
 
 /**
  * @typedef {object} Finished
@@ -28,7 +28,7 @@ const ORDER = "INSERT OR REPLACE INTO temp.clinch_finished VALUES (?, ?, ?)";
 const withTriggers = new WeakSet();
 
 /**
- * Runs just before a save, outside of transactions.
+ * Runs just before a save, outside of transactions. Returns whether the state is committed: the message was there at the order, and is gone.
  * @param {Gate} gate
  * @param {Finished[]} finished
  * @param {Buffer} state
@@ -36,13 +36,14 @@ const withTriggers = new WeakSet();
 export async function shareCommit(gate, finished, state) {
   const sql = gate.database.native();
   // A node that runs the SQL itself has no metrics, and each statement would be a request to it.
-  if (!withTriggers.has(gate) && !sql.metrics()) return;
+  if (!withTriggers.has(gate) && !sql.metrics()) return false;
   if (!withTriggers.has(gate)) await sql.exec(SET_UP);
   withTriggers.add(gate);
   const message = finished.find((one) => one.message)?.message;
   const receipts = { kind: "text", textValue: JSON.stringify(finished.flatMap((one) => one.receipts ?? [])) };
   const [id, blob] = message ? [{ kind: "text", textValue: `${message.id}` }, { kind: "blob", blobValue: state }] : [{ kind: "null" }, { kind: "null" }];
-  await sql.execute(ORDER, [receipts, id, blob]);
+  const [[isQueued]] = (await sql.execute(ORDER, [receipts, id, blob])).rows;
+  if (!message || gate.failure) return false;
   // Its error goes to the program, and the save tells whether the database is lost.
-  if (!gate.failure) await message?.complete().catch(() => {});
+  return message.complete().then((wasFound) => Number(isQueued) === 1 && wasFound !== false, () => false);
 }

@@ -1,4 +1,4 @@
-// Saves the state of a busy actor with one statement. RivetKit's own save takes four, each with a trip to the thread of SQLite.
+// Saves the state of an actor that is in use with one statement. RivetKit's own save takes four, each with a trip to the thread of SQLite.
 //
 // Invariant: RivetKit's copy of the committed state is behind only while the gate makes all saves, and JavaScript never sees it so.
 // Not here: when a state is saved (`gate.mjs`).
@@ -9,8 +9,17 @@ import { features } from "./versions.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Native } from "./wrap.mjs" */
 
-/** For how long after a save through RivetKit the next ones are quick. Then its copy catches up, which its inspector shows. */
-const PERIOD_MS = 250;
+/** The time between two looks at the actors with quick saves. */
+const LOOK_MS = 250;
+/** A period of quick saves begins with a save through RivetKit, and ends after so many looks without a save. */
+const IDLE_LOOKS_MAX = 40;
+
+/** @type {Map<QuickSaves, number>} Those in a period or ahead of RivetKit, with the looks since their last save. */
+const watched = new Map();
+
+export function watchQuickSaves() {
+  setInterval(() => watched.forEach((looks, saves) => saves.look(looks + 1)), LOOK_MS).unref();
+}
 
 /** @type {(save: Native) => boolean} Whether a save has changes of connections that hibernate. */
 export const hasConnections = ({ connHibernation, connHibernationRemoved }) => connHibernation.length + connHibernationRemoved.length > 0;
@@ -22,8 +31,6 @@ export class QuickSaves {
   /** Never for a workflow, which RivetKit itself saves. */
   isAllowed = false;
   #isInPeriod = false;
-  /** @type {NodeJS.Timeout | undefined} */
-  #timer;
   /** @type {(() => void) | undefined} The last request for a save in this period. */
   #request;
 
@@ -41,13 +48,14 @@ export class QuickSaves {
   /**
    * @param {Native} ctx
    * @param {{ state?: Buffer }} save
+   * @param {boolean} isCommitted Whether a completion has brought the state along.
    */
-  async write(ctx, save) {
+  async write(ctx, save, isCommitted) {
     const [{ gate }, { state }] = [this, save];
     if (this.#isInPeriod && state && !hasConnections(save)) {
-      await gate.database.native().execute(SQL.saveState, [{ kind: "blob", blobValue: state }]);
+      if (!isCommitted) await gate.database.native().execute(SQL.saveState, [{ kind: "blob", blobValue: state }]);
       this.ahead = state;
-      if (!this.#isInPeriod) this.#startTimer();
+      watched.set(this, 0);
       return;
     }
     await ctx.saveState(save);
@@ -55,7 +63,7 @@ export class QuickSaves {
     this.ahead = undefined;
     // Before 2.3.19 an actor can live on after a stop without a last save.
     this.#isInPeriod = this.isAllowed && gate.phase === "running" && features.certainDestroy;
-    if (this.#isInPeriod) this.#startTimer();
+    if (this.#isInPeriod) watched.set(this, 0);
   }
 
   /**
@@ -77,8 +85,19 @@ export class QuickSaves {
     this.#endPeriod();
   }
 
-  #startTimer() {
-    this.#timer = this.#timer?.refresh() ?? setTimeout(() => this.#catchUp(), PERIOD_MS).unref();
+  /**
+   * Also ends the period for a change that no output waits for, because RivetKit times its save. And for its inspector, which shows its copy.
+   * @param {number} looks
+   */
+  look(looks) {
+    const { gate } = this;
+    const isRunning = this.isAllowed && gate.phase === "running" && !gate.failure;
+    const goesOn = isRunning && this.#isInPeriod && looks < IDLE_LOOKS_MAX && (gate.isHolding || gate.saved >= gate.changes);
+    if (goesOn && !(this.ahead && gate.ctx.inspectorSnapshot().connectedClients > 0)) return void watched.set(this, looks);
+    this.#endPeriod();
+    if (this.ahead && isRunning && gate.transactions.isWanted) return;
+    watched.delete(this);
+    if (this.ahead && isRunning) gate.catchUp().catch((error) => gate.ctx && gate.report(error));
   }
 
   #endPeriod() {
@@ -86,13 +105,5 @@ export class QuickSaves {
     if (phase === "running" && saved < changes) this.#request?.();
     this.#request = undefined;
     this.#isInPeriod = false;
-  }
-
-  #catchUp() {
-    const { gate } = this;
-    this.#endPeriod();
-    if (!this.ahead || !this.isAllowed || gate.phase !== "running" || gate.failure) return;
-    if (gate.transactions.isWanted) this.#startTimer();
-    else gate.catchUp().catch((error) => gate.ctx && gate.report(error));
   }
 }
