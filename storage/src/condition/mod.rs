@@ -23,6 +23,8 @@ pub struct DiskCondition {
     free: AtomicU64,
     size: AtomicU64,
     reserve: AtomicU64,
+    /// Bytes of the records of all groups. 0 on a simulated disk.
+    records: AtomicU64,
     /// The beginning of the check under way.
     checking: Mutex<Option<Instant>>,
     /// The beginning of the write and sync of the log that is under way.
@@ -54,6 +56,11 @@ impl DiskCondition {
     /// The free bytes below which no data may be added.
     pub fn reserve(&self) -> u64 {
         self.reserve.load(Ordering::Relaxed)
+    }
+
+    /// The free bytes that this node needs before it writes its records once more.
+    pub fn free_for_rewrite(&self) -> u64 {
+        space::free_for_rewrite(self.records.load(Ordering::Relaxed), self.reserve())
     }
 
     /// Whether several groups compete for a slow disk, so that each sync waits briefly for their next batches.

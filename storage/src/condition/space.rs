@@ -2,6 +2,8 @@
 
 /// Disk space that a checkpoint may take for each byte that waits for it.
 pub(super) const CHECKPOINT_COST: u64 = 3;
+/// The free space from which a disk is [`Space::Ample`], in reserves.
+const AMPLE_RESERVES: u64 = 3;
 
 /// How much room a disk has, from most to least.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +44,13 @@ pub(super) fn next_peak(peak: u64, records: u64, free: u64, reserve: u64) -> u64
     if free < near { peak.max(records) } else { 0 }
 }
 
+/// The free bytes with which a node may begin to write any part of its `records` once more, and to delete their originals.
+///
+/// The log and the state store grow before they reuse the old space. A disk that is [`Space::Ample`] has the time for that.
+pub(super) fn free_for_rewrite(records: u64, reserve: u64) -> u64 {
+    (AMPLE_RESERVES * reserve).min(reserve + CHECKPOINT_COST * records)
+}
+
 impl Space {
     pub(super) const ALL: [Self; 5] = [
         Self::Ample,
@@ -68,7 +77,7 @@ impl Space {
             Self::Critical
         } else if left < reserve && !may_reuse {
             Self::Low
-        } else if left < 3 * reserve {
+        } else if left < AMPLE_RESERVES * reserve {
             Self::Tight
         } else {
             Self::Ample
@@ -79,6 +88,17 @@ impl Space {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rewrite_needs_room_for_a_checkpoint_of_all_records_and_at_most_an_ample_disk() {
+        let needed = [0, 50, 100_000].map(|records| free_for_rewrite(records, 200));
+        assert_eq!(needed, [200, 350, 600]);
+        assert_eq!(
+            free_for_rewrite(50, 0),
+            0,
+            "without a reserve, a node may fill its disk"
+        );
+    }
 
     #[test]
     fn deleted_space_is_remembered_while_files_shrink_and_grow_back() {

@@ -10,6 +10,7 @@ use std::mem::MaybeUninit;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use clinch_types::codec;
@@ -189,6 +190,7 @@ impl Watch {
             deleted,
         });
         core.condition.set(space, Volume { free, size }, reserve);
+        core.condition.records.store(records, Ordering::Relaxed);
 
         let is_nearly_full = free < NEARLY_FULL * reserve;
         if held.is_some()

@@ -31,8 +31,8 @@ use tokio::time::Instant;
 pub(crate) use self::clock::AgreedClock;
 use self::clock::{Sample, TOLERANCE};
 use self::freshness::{Freshness, Standing};
-pub(crate) use self::peers::Start;
 use self::peers::{Answer, Peers, Report};
+pub(crate) use self::peers::{Shortage, Start};
 pub(crate) use self::problem::{Problem, ProblemKind};
 use self::replicas::Lasting;
 pub(crate) use self::room::ShardRoom;
@@ -113,6 +113,15 @@ impl Health {
             .report(node)
             .map(|report| report.problems.clone())
             .unwrap_or_default()
+    }
+
+    /// What the disk of a node lacks to take a copy over, as far as that is known here.
+    pub(crate) fn shortage(&self, node: NodeId) -> Option<Shortage> {
+        if node != self.me {
+            return self.peers.lock().report(node)?.shortage;
+        }
+        let (free, needed) = (self.disk.volume().free, self.disk.free_for_rewrite());
+        (free < needed).then_some(Shortage { free, needed })
     }
 
     /// Whether this node still verifies its state store.
@@ -249,6 +258,7 @@ impl Health {
             agreed_ms: self.clock.is_decided().then(|| self.clock.wall().0.cast_signed()),
             has_gone_back: self.clock.has_gone_back(),
             is_full: self.is_full(),
+            shortage: self.shortage(self.me),
             takes_no_writes: self.takes_no_writes(),
             behind: behind.first().map(|group| group.0),
             applying: state

@@ -28,6 +28,8 @@ pub(super) struct Report {
     /// Whether the clock was behind the data directory at the start.
     pub(super) has_gone_back: bool,
     pub(super) is_full: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) shortage: Option<Shortage>,
     /// Whether the disk has stalled, or is too full for the entries of leaders.
     pub(super) takes_no_writes: bool,
     /// A group in which the node has a vote, and could not confirm a write.
@@ -44,6 +46,13 @@ pub(super) struct Report {
     pub(super) usage: ShardUsage,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) standing: Option<Standing>,
+}
+
+/// The bytes that a disk has free, and the greater number that it needs to take a copy over.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Shortage {
+    pub(crate) free: u64,
+    pub(crate) needed: u64,
 }
 
 /// One start of a node, as the cluster state has it.

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use clinch_membership::ClusterState;
 use clinch_runner::{Pools, RunnerStatus};
-use clinch_types::{ActorError, CallError, RegionId};
+use clinch_types::{ActorError, CallError, NodeId, RegionId};
 use futures_util::future::join_all;
 
 use crate::api::{NodeBackend, invalid};
-use crate::health::ProblemKind;
+use crate::health::{ProblemKind, Shortage};
 
 /// Timeout of the question how full the disk of a node is.
 const ASK_MAX: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ pub(super) async fn check(
     to: RegionId,
 ) -> Result<(), ActorError> {
     let region = state.name_of(to);
-    if let Some(problem) = full_disk(node, state, to).await {
+    if let Some(problem) = lack_of_room(node, state, to).await {
         return Err(invalid(format!(
             "region {region} has no room for namespace {namespace}: {problem}"
         )));
@@ -44,8 +44,8 @@ pub(super) async fn check(
     }
 }
 
-/// The problem of a node with replicas in this region, if its disk is full.
-async fn full_disk(node: &NodeBackend, state: &ClusterState, region: RegionId) -> Option<String> {
+/// The problem of a node with replicas in this region, if its disk is full, or may fill while the copy is written once more.
+async fn lack_of_room(node: &NodeBackend, state: &ClusterState, region: RegionId) -> Option<String> {
     let mut nodes = Vec::from_iter(state.nodes_in(region).map(|record| record.id));
     nodes.retain(|id| state.shards.values().any(|at| at.holds(*id)));
     let mut asked = Vec::new();
@@ -55,9 +55,21 @@ async fn full_disk(node: &NodeBackend, state: &ClusterState, region: RegionId) -
         }
     }
     join_all(asked).await;
-    let mut problems = nodes.into_iter().flat_map(|id| node.health.problems(id));
-    let full = problems.find(|problem| problem.kind == ProblemKind::DiskFull)?;
-    Some(full.to_string())
+    nodes.into_iter().find_map(|id| {
+        let mut problems = node.health.problems(id).into_iter();
+        match problems.find(|problem| problem.kind == ProblemKind::DiskFull) {
+            Some(full) => Some(full.to_string()),
+            None => node.health.shortage(id).map(|shortage| too_small(id, shortage)),
+        }
+    })
+}
+
+fn too_small(node: NodeId, Shortage { free, needed }: Shortage) -> String {
+    format!(
+        "the disk of node {node} has {} MiB free, and needs {} to write the copy once more: delete data there, or enlarge the disk",
+        free >> 20,
+        needed.div_ceil(1 << 20)
+    )
 }
 
 /// A pool that needs a runner, and is not among the served ones. A serverless pool runs wherever its URL leads.
