@@ -28,7 +28,7 @@ pub(super) fn serves(homes: &Homes, me: RegionId, namespace: &str) -> bool {
 
 fn taking_over(homes: &Homes, me: RegionId, namespace: &str) -> String {
     format!(
-        "region {} is taking over namespace {namespace:?}",
+        "region {} is taking over namespace {namespace:?}: try again when `clinch status` no longer shows that",
         homes.name_of(me)
     )
 }
