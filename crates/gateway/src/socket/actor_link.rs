@@ -9,8 +9,8 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 
 use clinch_types::{
-    ActorError, ActorId, BatchedSend, CallError, CallOp, CallReply, ClientContext, ConnId, ConnKind, Dedup,
-    RequestId, SendBatch, Target, codec, group, planted, token_headers, wire,
+    ActorError, ActorId, BatchedSend, CallError, CallOp, CallReply, ClientContext, ConnId, ConnKind,
+    ConnReply, Dedup, RequestId, SendBatch, Target, codec, group, planted, token_headers, wire,
 };
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -212,6 +212,22 @@ impl ActorLink {
                 sends = sends.split_off(arrived);
             }
         })
+    }
+
+    /// The version of the newest item that the owner has for this connection. `None` if it cannot tell.
+    pub(super) fn newest_item(&self) -> BoxFuture<'static, Option<u64>> {
+        // Each answer over a connection names that version. This call changes nothing, and needs no turn.
+        let (conn, event, on) = (self.conn, String::new(), false);
+        let mut call = self.call(
+            CallOp::Subscribe { conn, event, on },
+            self.gateway.config.call_timeout(),
+        );
+        call.request.client = Some(Box::new(ClientContext {
+            conn: Some(conn),
+            ..ClientContext::default()
+        }));
+        let after = |called: Called| Some(codec::decode::<ConnReply>(&called.ok()?.output).ok()?.after);
+        self.send(call).map(after).boxed()
     }
 
     /// Calls any other operation on the connection.

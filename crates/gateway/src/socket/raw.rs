@@ -1,9 +1,11 @@
 //! Raw WebSockets: the messages have the format that the client and the actor choose.
 //!
 //! Invariant: messages reach the actor one by one, in the order in which the client sent them. None runs after one that
-//! has failed. One call is under way at a time, with all messages that have come since the last one.
+//! has failed, and the answers to those before it precede the close. One call is under way at a time, with all messages that have come
+//! since the last one.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use clinch_types::{CallError, ConnKind, code, group, limits};
 use futures_util::StreamExt as _;
@@ -25,6 +27,8 @@ use crate::state::{ConnectionContext, Gateway};
 /// Messages of one call, and their bytes unless it has only one. Further ones wait in the socket.
 const MESSAGES_MAX: usize = 256;
 const BYTES_MAX: usize = limits::ARGS_MAX / 2;
+/// How long the close after a failed message waits for the answers to earlier ones.
+const ANSWERS_MAX: Duration = Duration::from_secs(10);
 
 /// Opens a socket, or refuses it.
 pub(super) async fn accept<'a>(
@@ -96,7 +100,12 @@ async fn run(
                     Ok(_) => {}
                     Err(error) if is_transient(&error) => return Some(Ending::unavailable()),
                     Err(CallError::Failed(error)) if error.code == "connection_ended" => has_ended = true,
-                    Err(error) => return Some(Ending::of(&error.into_actor_error())),
+                    Err(error) => {
+                        let ending = Ending::of(&error.into_actor_error());
+                        let rest = tokio::time::timeout(ANSWERS_MAX, pass_on_rest(client, actor));
+                        let _may_be_late = Box::pin(rest).await;
+                        return Some(ending);
+                    }
                 }
             }
             event = client.next(reads) => {
@@ -116,6 +125,17 @@ async fn run(
                     return None;
                 }
             }
+        }
+    }
+}
+
+/// Passes on the items that the owner has for the client by now.
+async fn pass_on_rest(client: &mut ClientSocket, actor: &mut ActorLink) {
+    let newest = actor.newest_item().await.unwrap_or(0);
+    while actor.received < newest {
+        let Ok(items) = actor.items().await else { return };
+        if item::pass_on(&items, client, None).is_some() {
+            return;
         }
     }
 }

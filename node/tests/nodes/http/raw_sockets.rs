@@ -88,16 +88,17 @@ async fn burst_shares_requests_keeps_its_order_and_ends_at_a_failure() {
         assert_eq!(next(&mut socket).await.len(), LARGE);
     }
 
-    burst(
-        &mut socket,
-        Vec::from(["before", "fail", "after"].map(Message::text)),
-    )
-    .await;
-    let reason = loop {
-        if let Message::Close(frame) = next(&mut socket).await {
-            break frame.unwrap().reason.to_string();
-        }
+    // The answers before a failure need several polls, and all precede the close.
+    let mut messages = vec![Message::binary(vec![1_u8]); 4];
+    messages.extend(["before", "fail", "after"].map(Message::text));
+    burst(&mut socket, messages).await;
+    for _ in 0..4 {
+        assert_eq!(next(&mut socket).await.len(), LARGE);
+    }
+    assert_eq!(next(&mut socket).await.to_string(), "635 before");
+    let Message::Close(Some(frame)) = next(&mut socket).await else {
+        panic!("the failure must end the connection");
     };
-    assert!(reason.starts_with("user.bad"), "{reason}");
-    assert_eq!(tape.count().await.unwrap(), 631);
+    assert!(frame.reason.starts_with("user.bad"), "{}", frame.reason);
+    assert_eq!(tape.count().await.unwrap(), 635);
 }
