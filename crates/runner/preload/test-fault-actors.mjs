@@ -1,5 +1,6 @@
 // The actors of test-faults.mjs.
 
+import { existsSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
 import { actor, queue } from "rivetkit";
 import { db } from "rivetkit/db";
@@ -44,7 +45,25 @@ const entries = {
   begin: (c) => c.db.execute(`BEGIN; ${count}; COMMIT`),
 };
 
+/** The event begins a save before the work has ended. */
+async function tally(c) {
+  console.log(`at tally ${c.key[0]}`);
+  while (!existsSync(c.key[0])) await delay(20);
+  c.state.count++;
+  if (c.key[0].endsWith("event")) c.broadcast("event");
+}
+
 export const faultActors = {
+  tallying: actor({
+    state: { count: 0 },
+    queues: { jobs: queue() },
+    onWebSocket: (_, socket) => socket.send("hello"),
+    onDisconnect: (c, conn) => conn.params?.user && tally(c),
+    async run(c) {
+      while (await c.queue.next()) await tally(c);
+    },
+    actions: { tally, plan: (c) => c.schedule.after(0, "tally"), read: (c) => c.state.count },
+  }),
   reception: actor({
     state: { guests: 0, left: 0 },
     db: db({ onMigrate: (sql) => sql.execute("CREATE TABLE IF NOT EXISTS guests AS SELECT 0 AS n") }),

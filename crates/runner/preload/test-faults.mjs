@@ -1,8 +1,9 @@
 // The cases of test.mjs about what RivetKit alone would lose, hide or die of.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
-import { EARLY_MS, ignore, open, rawSocket, reaches } from "./test-clients.mjs";
+import { EARLY_MS, ignore, letProceed, open, rawSocket, reaches, staysAt } from "./test-clients.mjs";
 import { PORT, PRELOAD, client, line, relay, startRunner } from "./test-harness.mjs";
 
 /** Waits until the node lists a failure of the actor with each of these texts. Returns all that it lists. */
@@ -113,8 +114,24 @@ export const faults = {
   },
 };
 
+/** Only the commit of the count passes before the kill. */
+const countsOnce = (begin) => async (key) => {
+  const { handle } = await open("tallying", key);
+  await Promise.all([reaches("tally", key), begin(handle, key)]);
+  const { id } = await open("tallying", key);
+  relay.hold(id);
+  await Promise.all([once(relay, `commit ${id}`), letProceed(key)]);
+  relay.release(id);
+  relay.hold(id);
+  assert.equal(await handle.read(), 1);
+  return () => (relay.release(id), staysAt(handle, 1));
+};
+
 /** Each prepares an actor for the kill of its runner, and returns the check. */
 export const faultKills = {
+  "a schedule counts once": countsOnce((handle) => handle.plan()),
+  "a message counts once beside its event": countsOnce((handle) => handle.send("jobs", 0)),
+  "onDisconnect counts once beside its event": countsOnce(async (_, key) => (await rawSocket(asUser("tallying", key, "a"))).close()),
   async "onDisconnect runs for each lost connection"(key) {
     const { handle } = await openRoom("room", key, ["a", "b"]);
     await asUser("room", key, "c").read();

@@ -71,17 +71,22 @@ function discard(gate, receipts) {
 }
 
 /**
- * Deletes receipts when the changes so far are saved. If that fails, their work runs again.
- * @param {Gate} gate
+ * Deletes receipts with the save of the changes so far, or after it. If that fails, their work runs again.
+ * @param {Handler} handler
  * @param {string[]} receipts
  */
-async function settle(gate, receipts) {
+async function settle(handler, receipts) {
+  const { gate, statements } = handler;
   if (receipts.length === 0 || gate.phase === "destroying" || gate.phase === "ended") return;
   // An actor may stop before that is done, which is no error.
   /** @param {unknown} error */
   const report = (error) => gate.ctx && gate.report(error);
-  const finished = receipts.every((receipt) => receipt.startsWith(MESSAGE)) ? { receipts } : undefined;
-  const settled = gate.hold(() => forget(gate, receipts), 0, "own", finished).catch(report);
+  const finished = { receipts };
+  /** @type {unknown} */
+  let written;
+  void statements?.then(() => (written = statements));
+  gate.finished.set(finished, () => handler.statements === written);
+  const settled = gate.hold(() => (gate.finished.delete(finished), forget(gate, receipts)), 0, "own", finished).catch(report);
   try {
     gate.ctx.waitUntil(settled.then(() => null));
   } catch {
@@ -113,12 +118,12 @@ export async function settleHandler(handler, failure) {
   const { gate } = handler;
   const receipts = [...handler.receipts.splice(0), ...takeMessageReceipts(handler)];
   if (failure && isForcedToStop(handler)) return;
-  if (!failure || gate.phase !== "running" || gate.failure || handler.kind === "start" || (gate.isWorkflow && handler.isLasting)) return settle(gate, receipts);
+  if (!failure || gate.phase !== "running" || gate.failure || handler.kind === "start" || (gate.isWorkflow && handler.isLasting)) return settle(handler, receipts);
   const work = [...receipts, ...(handler.uncompleted ?? [])].filter((receipt) => [SCHEDULE, FIRING, MESSAGE].some((kind) => receipt.startsWith(kind)));
   // What an ordinary sleep has aborted would be aborted again after each wake.
-  if (isAborted(gate) && (work.length === 0 || describe(failure.thrown).isAbort)) return settle(gate, receipts);
+  if (isAborted(gate) && (work.length === 0 || describe(failure.thrown).isAbort)) return settle(handler, receipts);
   const kept = keepAndRestart(handler, work, failure.thrown).catch((error) => gate.ctx && gate.report(error));
-  await Promise.all([withReceipts(gate, kept), settle(gate, receipts.filter((receipt) => !work.includes(receipt)))]);
+  await Promise.all([withReceipts(gate, kept), settle(handler, receipts.filter((receipt) => !work.includes(receipt)))]);
   if (handler.isReplaced) void withReceipts(gate, watchRestart(gate, () => isAborted(gate))).catch((error) => gate.ctx && gate.report(error));
 }
 
@@ -170,7 +175,7 @@ function handlerOf(gate) {
 async function asWaiter({ [GATE]: gate }, options, wait) {
   const handler = handlerOf(gate);
   // The next `run` has its own loops, so one that is left of this one goes no further.
-  if (handler.isReplaced) return settle(gate, takeMessageReceipts(handler, ({ lap }) => !lap?.isOpen)).then(() => new Promise(() => {}));
+  if (handler.isReplaced) return settle(handler, takeMessageReceipts(handler, ({ lap }) => !lap?.isOpen)).then(() => new Promise(() => {}));
   let isStopped;
   gate.waiters.push(handler);
   try {
@@ -197,12 +202,12 @@ async function receive(handler, { names, timeoutMs, completable }, take) {
   let result;
   try {
     if (gate.transactions.of(handler)) keepIfUndone(handler);
-    else await settle(gate, takeFinished(handler, names, lap?.key));
+    else await settle(handler, takeFinished(handler, names, lap?.key));
     if (!completable && gate.ctx) await keepMessages(gate);
     result = await withReceipts(gate, takeUnspoilt(handler, take));
   } catch (error) {
     // The stop has found it idle. Otherwise a first message from another queue would come again after a deploy.
-    if (isAborted(gate) && timeoutMs === undefined) void settle(gate, takeMessageReceipts(handler, ({ isOfLoop }) => !isOfLoop));
+    if (isAborted(gate) && timeoutMs === undefined) void settle(handler, takeMessageReceipts(handler, ({ isOfLoop }) => !isOfLoop));
     throw error;
   } finally {
     if (lap) lap.isOpen = true;
