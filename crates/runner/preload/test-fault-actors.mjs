@@ -45,6 +45,11 @@ const entries = {
   begin: (c) => c.db.execute(`BEGIN; ${count}; COMMIT`),
 };
 
+async function payNobody(c) {
+  c.state.count++;
+  await c.client().paying.getForId("0".repeat(31) + "1").read();
+}
+
 /** The event begins a save before the work has ended. */
 async function tally(c) {
   console.log(`at tally ${c.key[0]}`);
@@ -54,6 +59,21 @@ async function tally(c) {
 }
 
 export const faultActors = {
+  paying: actor({
+    state: { count: 0 },
+    options: { sleepGracePeriod: 500 },
+    onRequest: payNobody,
+    actions: {
+      payNobody,
+      async outlastStop(c) {
+        if (c.state.count++ > 0) return;
+        await c.saveState({ immediate: true });
+        c.sleep();
+        await new Promise(() => {});
+      },
+      read: (c) => c.state.count,
+    },
+  }),
   tallying: actor({
     state: { count: 0 },
     queues: { jobs: queue() },

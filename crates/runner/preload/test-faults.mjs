@@ -30,6 +30,18 @@ async function openRoom(type, key, users) {
 }
 
 export const faults = {
+  async "a call that passes on the error of another is not sent again"(key) {
+    const handle = client.paying.getOrCreate([key]);
+    await assert.rejects(handle.payNobody(), { code: "called_not_found" });
+    assert.ok(!(await handle.fetch("/")).ok);
+    assert.equal(await handle.read(), 2);
+    await failuresWith(await handle.resolve(), "there is no actor");
+  },
+  async "a call that a stop cuts off is not sent again"(key) {
+    const handle = client.paying.getOrCreate([key]);
+    await assert.rejects(handle.outlastStop(), { code: "request_timeout" });
+    assert.equal(await handle.read(), 1);
+  },
   async "a message to an undeclared queue is refused"(key) {
     const handle = client.mailbox.getOrCreate([key]);
     const refusal = { code: "queue_not_declared", message: /"job".*action `send`/ };

@@ -19,6 +19,11 @@ const CAUSES_MAX = 16;
 const REPORTED_MAX = 4000;
 /** The codes of the preload's own errors, in any process. They have the group of a `UserError`, but are no decision of the program. `run_error.rs` lists them, too. */
 const OWN_CODES = /** @type {const} */ (["actor_overloaded", "node_too_old", "not_a_retry", "queue_not_declared", "state_too_large", "transaction_left_open"]);
+/** The errors after which RivetKit's client sends its call again, up to 60 times. It takes them to mean that the call has not run. */
+const REPEATED = new RegExp(
+  "^(actor\\.(destroyed_.*|destroying|dropped_reply|not_configured|not_found|restarting|starting|stopping)|guard\\.(actor_ready_timeout|actor_runner_failed|" +
+    "actor_stopped_while_waiting|actor_wake_retries_exceeded|gateway_response_start_timeout|service_unavailable|tunnel_.*))$",
+);
 /** How RivetKit's `migrations()` refuses an actor after a roll-back, and the remedy that it does not name. */
 const NEWER_SCHEMA = /is newer than supported version \d+/;
 const KEEP_MIGRATION = "Deploy code that has this migration, also if you roll back the rest";
@@ -37,6 +42,8 @@ export function noteException(handler, { ctx, args, output }, thrown) {
     const change = (fields) => (thrown.message = ERROR_PREFIX + JSON.stringify({ ...described, ...fields }));
     // RivetKit would take the error of a call for that of the schedule itself, and delete a recurring one.
     if (kind === "schedule" && code === "actor.action_not_found") change({ code: "called_action_not_found" });
+    // The call has run, and passes on the error of a call of its own, or of its storage during a stop. RivetKit hides the text of such a code.
+    if (kind === "call" && (args || what === "onRequest") && REPEATED.test(code)) change(Object.assign(described, { code: `called_${described.code}`, public: false }));
     const { errors, stacks, cause } = explain(thrown.cause ?? described.message);
     if (args && !output && !described.public) logException(`action ${what}`, ctx, `has thrown: ${stacks}`);
     const isAnswer = kind === "call" && (described.public || described.group === "user");

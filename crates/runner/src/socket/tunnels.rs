@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use clinch_types::NodeId;
+use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::queue::Held;
@@ -476,6 +477,26 @@ fn name_an_encoding(headers: &mut Headers) {
     }
 }
 
+/// Whether this is RivetKit's answer to a call that a stop has cut off, in any encoding. Its client would send that call again.
+fn is_cut_off(head: &ResponseHead) -> bool {
+    #[derive(Deserialize)]
+    struct Failure {
+        group: String,
+        code: String,
+    }
+    if head.status != 500 || head.has_chunks {
+        return false;
+    }
+    let body = head.body.as_slice();
+    let failure: Option<Failure> = serde_json::from_slice(body)
+        .ok()
+        .or_else(|| ciborium::from_reader(body).ok());
+    // BARE has two bytes of its version, and then each text behind its length.
+    body.get(2..)
+        .is_some_and(|bare| bare.starts_with(b"\x05actor\x0ddropped_reply"))
+        || failure.is_some_and(|failure| failure.group == "actor" && failure.code == "dropped_reply")
+}
+
 /// The messages for the beginning of a response.
 fn response(mut head: ResponseHead) -> Vec<Down> {
     let header = |name: &str| {
@@ -487,6 +508,9 @@ fn response(mut head: ResponseHead) -> Vec<Down> {
     let is_refused = header("x-rivet-error").is_some_and(|(_, error)| error.starts_with(NOT_REACHED));
     if head.status == 503 && is_refused && header("x-rivet-actor-generation").is_none() {
         return vec![Down::Retry];
+    }
+    if is_cut_off(&head) {
+        return vec![Down::perhaps("the actor stopped before it answered")];
     }
     if head
         .headers
@@ -519,6 +543,33 @@ fn response(mut head: ResponseHead) -> Vec<Down> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_call_that_a_stop_has_cut_off_has_an_unknown_outcome() {
+        for (status, code, is_unknown) in [
+            (500, "dropped_reply", true),
+            (500, "other_failure", false),
+            (200, "dropped_reply", false),
+        ] {
+            let json = serde_json::json!({"code": code, "group": "actor", "message": "dropped_reply"});
+            let mut cbor = Vec::new();
+            ciborium::into_writer(&json, &mut cbor).unwrap();
+            let bare = format!("\x04\x00\x05actor\x0d{code}\x00");
+            for body in [json.to_string().into_bytes(), cbor, bare.into_bytes()] {
+                let downs = response(ResponseHead {
+                    status,
+                    headers: Vec::new(),
+                    body,
+                    has_chunks: false,
+                });
+                assert_eq!(
+                    matches!(downs[..], [Down::Failed(_)]),
+                    is_unknown,
+                    "{status} {code}"
+                );
+            }
+        }
+    }
 
     #[test]
     fn a_websocket_that_has_not_reached_its_actor_may_connect_again() {

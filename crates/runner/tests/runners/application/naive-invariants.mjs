@@ -14,7 +14,7 @@ export class NaiveInvariants {
 	/** nginx may have sent the call to any node, also to one that is still starting. */
 	#mayFail({ began, ended, error }) {
 		const overlaps = (time) => ended >= time.began && began <= (time.ended ?? Infinity);
-		return error.code === "no_credits" || this.faults.some(overlaps) || (error.code === "service_unavailable" && this.restarts.some(overlaps));
+		return error.code === "no_credits" || this.faults.some(overlaps) || (/^(called_)?service_unavailable$/.test(error.code) && this.restarts.some(overlaps));
 	}
 
 	async #violationsOfWallet(calls) {
