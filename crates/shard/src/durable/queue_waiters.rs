@@ -66,6 +66,10 @@ impl QueueWaiters {
             .map(|waiter| waiter.call)
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &QueueWaiter> {
+        self.waiting.values()
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.waiting.len()
     }

@@ -27,7 +27,7 @@ const LONGEST_KEPT: Duration = Duration::from_secs(60);
 /// The time that a held call needs to reach the next owner, in addition to the time of its action.
 const RESERVE: Duration = Duration::from_secs(2);
 /// A change counts as abandoned if it has not called [`SlowCalls::ask`] for this long.
-const LAPSES_AFTER: Duration = Duration::from_secs(5);
+pub(super) const LAPSES_AFTER: Duration = Duration::from_secs(5);
 /// Pause after an attempt that was given up. It doubles with each further one.
 const AGAIN_MIN: Duration = Duration::from_secs(2);
 const AGAIN_MAX: Duration = Duration::from_secs(30);
@@ -161,10 +161,14 @@ impl SlowCalls {
         self.interrupts_until = Some(Instant::now() + INTERRUPTS_FOR);
     }
 
+    /// Whether the change that is under way may cut work off.
+    pub(crate) fn may_interrupt(&self) -> bool {
+        self.stage.as_ref().is_some_and(|stage| stage.interrupts)
+    }
+
     /// Whether the last stage no longer waits for turns. It first gives fast turns half of its time.
     pub(crate) fn interrupts(&self) -> bool {
-        self.stage.as_ref().is_some_and(|stage| stage.interrupts)
-            && self.closed.is_some_and(|at| at.elapsed() >= LAST_STAGE_MAX / 2)
+        self.may_interrupt() && self.closed.is_some_and(|at| at.elapsed() >= LAST_STAGE_MAX / 2)
     }
 
     /// The last stage begins.

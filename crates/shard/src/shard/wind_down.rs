@@ -1,14 +1,15 @@
 //! Brings a shard to rest before a planned end of its ownership: a hand-over, a split, a stop or a switch between regions.
 //!
 //! First new turns of slow actions are held back until the running ones have ended, and all other calls are served. In the last stage the
-//! driver parks new calls for a moment.
+//! driver parks new calls for a moment. In both, the consumers of queues finish their messages and get no others.
 //! Invariant: no call is held back for which a running turn of this shard is known to wait.
-//! Not here: which actions are slow, and when a stage ends (`crate::runtime::slow_calls`).
+//! Not here: which actions are slow, and when a stage ends (`crate::runtime::slow_calls`), the wait for messages (`crate::runtime::consumers`).
 
 use std::collections::BTreeSet;
 
 use clinch_actor::{ActionKind, ActorMeta, Turn};
 use clinch_types::{ActorId, CallError, CallOp, CallRequest, Target, hosted, planted};
+use tokio::time::Instant;
 
 use super::Shard;
 use crate::{Callee, PendingCall, Work};
@@ -20,12 +21,45 @@ pub struct WindDown<'a>(pub &'a mut Shard);
 impl WindDown<'_> {
     /// Whether the last stage of a change may begin. Ask again until it may: slow calls are held back meanwhile, as long as they can wait.
     pub fn is_ready(&mut self) -> bool {
-        self.0.slow_calls.ask(&self.0.diagnostics.running, false)
+        self.ask(false)
     }
 
     /// The same for a change that happens in any case. It is true after [`WIND_DOWN_MAX`](crate::WIND_DOWN_MAX) at the latest.
     pub fn is_over(&mut self) -> bool {
-        self.0.slow_calls.ask(&self.0.diagnostics.running, true)
+        self.ask(true)
+    }
+
+    /// The same for a change that holds no calls back. It only pauses the consumers of queues.
+    pub fn are_messages_done(&mut self) -> bool {
+        self.0.consumers.asked = Some(Instant::now());
+        self.pause_consumers();
+        !self.0.consumers.are_busy()
+    }
+
+    fn ask(&mut self, is_certain: bool) -> bool {
+        let have_turns_ended = self.0.slow_calls.ask(&self.0.diagnostics.running, is_certain);
+        self.pause_consumers();
+        have_turns_ended && (self.0.slow_calls.may_interrupt() || !self.0.consumers.are_busy())
+    }
+
+    /// Begins, continues or ends the pause. A consumer goes on if work that the change waits for may wait for one of its messages.
+    fn pause_consumers(&mut self) {
+        let paused = self.0.consumers.follow(self.0.slow_calls.is_on());
+        let shard = &*self.0;
+        shard.consumers.limit_to(paused.map(|since| {
+            // Such work may wait through actors of other shards.
+            let is_waiting = |turn: &Turn| turn.began <= since && turn.awaits(|_| true);
+            let has_older = shard.consumers.hold_one_from(since)
+                || shard.diagnostics.running.iter().any(|turn| is_waiting(turn));
+            let senders = shard.queue_waiters.iter().filter(|sender| {
+                let actor = shard
+                    .actors
+                    .get(&sender.actor)
+                    .filter(|_| sender.call.is_of_actor);
+                actor.is_some_and(|actor| has_older || is_awaited_by_turn(shard, &actor.meta, &sender.call))
+            });
+            senders.map(|sender| sender.actor).collect()
+        }));
     }
 
     /// Whether work is held back.
@@ -41,11 +75,14 @@ impl WindDown<'_> {
     /// The last stage begins. Writes and firings that have not begun are left to the next owner.
     pub fn close(&mut self) {
         self.0.slow_calls.close();
+        self.pause_consumers();
     }
 
     /// The last stage was given up. Call it before parked calls are admitted.
     pub fn open(&mut self) {
         self.0.slow_calls.open();
+        self.0.consumers.asked = None;
+        self.pause_consumers();
         self.release();
     }
 
@@ -59,6 +96,7 @@ impl WindDown<'_> {
             self.is_ready();
         }
         let is_due = self.0.slow_calls.tick(&self.0.diagnostics.running);
+        self.pause_consumers();
         let shard = &*self.0;
         let is_needed = |(id, work): &(ActorId, Work)| {
             let actor = shard.actors.get(id).zip(work.call());
@@ -159,8 +197,12 @@ fn is_of_runner(actor: &ActorMeta, action: &str) -> bool {
     hosted::is_hosted(&actor.name) && action != hosted::CALL
 }
 
-/// Whether a turn that the change waits for may wait for this call of an actor.
+/// Whether work that the change waits for may wait for this call of an actor. Nothing shows which calls a consumer needs.
 fn is_awaited(shard: &Shard, actor: &ActorMeta, call: &PendingCall) -> bool {
+    (call.is_of_actor && shard.consumers.are_busy()) || is_awaited_by_turn(shard, actor, call)
+}
+
+fn is_awaited_by_turn(shard: &Shard, actor: &ActorMeta, call: &PendingCall) -> bool {
     if !call.is_of_actor {
         return false;
     }
@@ -183,7 +225,7 @@ fn is_blocking(shard: &Shard, chain: &[ActorId], targets: &[&Target]) -> bool {
         || shard.slow_calls.may_await(&shard.diagnostics.running, &names())
 }
 
-/// Whether a call must be admitted in the last stage of a change, because a running turn of the shard may wait for it.
+/// Whether a call must be admitted in the last stage of a change, because a running turn or a consumer of the shard may wait for it.
 pub fn is_needed_to_finish(shard: &Shard, request: &CallRequest) -> bool {
     let actor = shard.awake(Callee::of(&request.target));
     // A call of a TypeScript actor ends only when its runner has stored the changes.
@@ -194,5 +236,6 @@ pub fn is_needed_to_finish(shard: &Shard, request: &CallRequest) -> bool {
     {
         return true;
     }
-    request.is_awaited_by_actor() && is_blocking(shard, &request.chain, &[&request.target])
+    request.is_awaited_by_actor()
+        && (shard.consumers.are_busy() || is_blocking(shard, &request.chain, &[&request.target]))
 }

@@ -640,7 +640,9 @@ impl Caller for Engine {
         Box::pin(async move { engine.carry(call).await })
     }
 
-    fn call_of_turn(&self, call: OutgoingCall) -> BoxFuture<'static, clinch::Replied> {
+    fn call_of_turn(&self, mut call: OutgoingCall) -> BoxFuture<'static, clinch::Replied> {
+        // As a node does.
+        call.has_unblocked_caller = call.chain.is_empty();
         let engine = self.clone();
         Box::pin(async move { engine.repeat(call).await })
     }

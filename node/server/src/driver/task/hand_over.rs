@@ -143,7 +143,7 @@ impl ShardTask {
             {
                 false
             }
-            Occasion::Balance => true,
+            Occasion::Balance => WindDown(owner).are_messages_done(),
             Occasion::Planned => WindDown(owner).is_ready(),
             Occasion::Stop => WindDown(owner).is_over(),
             Occasion::Stall => true,
