@@ -2,12 +2,12 @@
 //!
 //! Invariant: the next batch has the record, or a floor above it. Until then the call's mark in the storage actor keeps a retry from
 //! reaching the runner again: that mark is committed before the call, and deleted by a later batch.
-//! The effects of the call are committed, and its generation is confirmed, before its answer comes here.
+//! The effects of the call are committed, and its generation is confirmed, before its answer comes here. An error waits for its record.
 //! Not here: those steps, and the marks (`clinch-runner`).
 
 use std::sync::Arc;
 
-use clinch_types::{CallNames, CallReply, RequestId, WallMs, codec};
+use clinch_types::{ActorError, CallNames, CallReply, RequestId, WallMs, code, codec, delays_work, group};
 
 use super::Calls;
 use super::dedup::Known;
@@ -50,6 +50,16 @@ impl Calls {
         self.deferred.records.push((request, bytes));
         self.dedup.record(request, 0, now, false, Arc::new(record.reply));
         true
+    }
+
+    /// Whether this error of a hosted actor needs a record. The action keeps its changes, and its mark is soon deleted. Sends and
+    /// idempotency keys have their own records, and other errors that delay work say that the action has not run.
+    pub(crate) fn keeps_hosted_error(&self, call: &PendingCall, error: &ActorError) -> bool {
+        call.request.seq > 0
+            && !call.long_dedup
+            && call.send.is_none()
+            && !self.keyed.has(call.request)
+            && (!delays_work(error) || error.is(group::GUARD, code::REQUEST_TIMEOUT))
     }
 
     /// Adds the records that wait to the batch being filled, unless their callers have acknowledged them.

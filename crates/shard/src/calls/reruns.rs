@@ -239,12 +239,7 @@ impl Calls {
                 "the action is not run again, because it may have had effects before this error: {error}"
             )),
         };
-        if let Some(request) = self.unfinished.get_mut(call.request) {
-            request.is_answer_stored = true;
-        }
-        if !self.store_by_name_or_key(commit, call.request, (meta, &error), now) {
-            self.record_rejection(commit, request, &error, now);
-        }
+        self.store_error(commit, request, (meta, &error), now);
         Err(error.into())
     }
 
@@ -277,19 +272,19 @@ impl Calls {
         }
     }
 
-    /// The message of a sender that waits has failed.
-    pub(crate) fn message_failed(
+    /// Stores the error of a request that must not run again, such as that of a rejected message.
+    pub(crate) fn store_error(
         &mut self,
         commit: &mut Commit,
-        waiter: (RequestId, bool),
+        (id, is_long): (RequestId, bool),
         failed: (CallMeta, &ActorError),
         now: WallMs,
     ) {
-        if let Some(request) = self.unfinished.get_mut(waiter.0) {
+        if let Some(request) = self.unfinished.get_mut(id) {
             request.is_answer_stored = true;
         }
-        if !self.store_by_name_or_key(commit, waiter.0, failed, now) {
-            self.record_rejection(commit, waiter, failed.1, now);
+        if !self.store_by_name_or_key(commit, id, failed, now) {
+            self.record_rejection(commit, (id, is_long), failed.1, now);
         }
     }
 }

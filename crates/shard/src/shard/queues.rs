@@ -154,7 +154,7 @@ impl Shard {
             }
             Err(error) => {
                 self.calls
-                    .message_failed(&mut self.commit, waiter, (meta, &error), now);
+                    .store_error(&mut self.commit, waiter, (meta, &error), now);
                 Err(CallError::Failed(error))
             }
         };

@@ -629,6 +629,20 @@ impl Shard {
             }
             Err(error) => {
                 self.diagnostics.turns.refused(noted, &error);
+                if turn.what == hosted::CALL
+                    && let CallError::Failed(failed) = &error
+                    && self.calls.keeps_hosted_error(&call, failed)
+                {
+                    let (meta, now) = (
+                        self.call_meta(id, self.version_of(id), call.created),
+                        self.clock.steady(),
+                    );
+                    self.calls
+                        .store_error(&mut self.commit, (call.request, false), (meta, failed), now);
+                    return self
+                        .commit
+                        .end_with(ActorId::default(), Release::answer(call, Err(error)));
+                }
                 self.answer_after(seq, call, Err(error));
             }
         }

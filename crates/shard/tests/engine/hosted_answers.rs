@@ -9,6 +9,9 @@ use clinch_engine_tests::socket::target;
 use clinch_types::{CallOp, CallRequest, Dedup, RequestId, SessionId, hosted};
 use serde::{Deserialize, Serialize};
 
+/// With this padding, a call fails after its commit.
+const THROWS: usize = 1;
+
 /// As a storage actor, it commits once before it answers a call. The answer counts the runs.
 #[derive(Default, Serialize, Deserialize)]
 struct Marker(u32);
@@ -28,7 +31,11 @@ impl Actor for Marker {
                         marker.0 += 1;
                         marker.0
                     });
-                    reply(&(runs.await?, "x".repeat(padding)))
+                    let runs = runs.await?;
+                    match padding {
+                        THROWS => Err(Error::user("thrown", format!("in run {runs}"))),
+                        _ => reply(&(runs, "x".repeat(padding))),
+                    }
                 })
             })
             .repeatable()
@@ -95,6 +102,19 @@ async fn hosted_answer_is_stored_by_the_next_batch_by_a_tick_and_by_a_stop() {
     assert_eq!(ask(&engine, &plain(4)).await.0, 4);
     engine.restart(registry()).await;
     assert_eq!(ask(&engine, &plain(4)).await.0, 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn hosted_call_that_has_failed_does_not_run_again() {
+    let engine = start().await;
+    let request = request(2, Dedup::Session { acked_below: 1 }, THROWS);
+    for is_new_owner in [false, false, true] {
+        if is_new_owner {
+            engine.take_over_again();
+        }
+        let error = engine.request(&request).await.unwrap_err();
+        assert_eq!(error.into_actor_error().message, "in run 2");
+    }
 }
 
 #[tokio::test(start_paused = true)]
