@@ -98,6 +98,7 @@ impl Key {
     }
 
     /// The serialized form, the inverse of [`Key::parse`]. No two keys have the same one. Commands, routes and logs use it.
+    /// It is hashed and stored, so its bytes never change.
     pub fn escaped(&self) -> String {
         if self.0.is_empty() {
             return "/".to_owned();

@@ -67,6 +67,8 @@ pub(crate) enum Ended {
 }
 
 /// Polls the future once. If it waits, `Err` returns it for [`spawn`].
+///
+/// The waker of this poll does nothing. No wake-up is lost, because the spawned task polls at once, with its own.
 pub(crate) fn poll_now<T>(mut future: BoxFuture<'static, T>) -> Result<Outcome<T>, BoxFuture<'static, T>> {
     let mut context = Context::from_waker(Waker::noop());
     // A panic drops the state together with the future, so no later turn sees a half-changed state.
