@@ -33,6 +33,7 @@ const reassigning = actor({
   createState: () => ({ list: [{ n: 1 }], object: { a: { n: 2 } }, nested: { inner: { a: {}, list: [{}] } }, map: new Map([[{ n: 3 }, { n: 4 }]]), set: new Set([{ n: 5 }]) }),
   createVars: () => ({}),
   connState: {},
+  db: db(),
   onStateChange: (c) => void (c.vars.changes = (c.vars.changes ?? 0) + 1),
   onWebSocket(c, socket) {
     socket.addEventListener("message", async () => socket.send(`${await findAfterSave(c)}`));
@@ -54,6 +55,22 @@ const reassigning = actor({
     change({ state: { list } }) {
       list[0].n++;
       list.push(list.shift());
+    },
+    share: ({ state }) => void (state.object.a = state.list[0]),
+    /** A transaction with the state begins with a copy of it, which fails for a proxy. */
+    moveAndCopy(c) {
+      REASSIGN.list(c.state);
+      c.state.object.a = c.state.list[0];
+      c.state.list = [];
+      return c.db.transaction(() => c.state.object.a.n, { experimental: { includeState: true } });
+    },
+    deleteAndChange({ state }) {
+      void state.object.a;
+      state.list.forEach((item) => {
+        delete state.object.a;
+        item.n++;
+      });
+      return state.list[0].n;
     },
     changeThroughConnection(c) {
       c.conn.state.item = c.state.list[0];

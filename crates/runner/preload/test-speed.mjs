@@ -50,6 +50,15 @@ export const speed = {
     await handle.change();
     assert.deepEqual([await handle.findKept(), await handle.changes()], [[0, 0, true], changes + 1]);
   },
+  async "the proxies of an element work after its deletion from another place"(key) {
+    const { handle } = await open("reassigning", key);
+    await handle.share();
+    await handle.reassign("list");
+    assert.equal(await handle.deleteAndChange(), 2);
+  },
+  async "the proxies of a call do not follow an element out of a reassigned list"(key) {
+    assert.equal(await (await open("reassigning", key)).handle.moveAndCopy(), 1);
+  },
   async "the proxies of a connection's state pass a change on to the actor's"(key) {
     const { handle } = await open("reassigning", key);
     await handle.changeThroughConnection();

@@ -70,7 +70,11 @@ function mendHandler(handler, targetKey) {
 /** @param {Native} cache The prototype of the caches. */
 function mendCache(cache) {
   mended.add(cache);
-  const { getProxy } = cache;
+  const { deleteProperty, getProxy } = cache;
+  /** @type {(this: Native, target: object, key: unknown) => boolean} Given the deleted value, it forgets its path. Another place may hold it, and a change there would throw. */
+  cache.deleteProperty = function (target, key) {
+    return deleteProperty.call(this, target, key);
+  };
   /** @type {(this: Native, value: object, path: string, handler: Native, targetKey?: symbol) => object} */
   cache.getProxy = function (value, path, handler, targetKey) {
     // A method of a set or a map needs its proxy, to get at the collection.
@@ -81,7 +85,8 @@ function mendCache(cache) {
     if (targetKey && !mended.has(handler)) mendHandler(handler, targetKey);
     const proxy = getProxy.call(this, target, path, handler, targetKey);
     if (proxy !== target && !proxies.has(proxy)) proxies.set(proxy, { target, state });
-    if (value !== target && !stored.has(proxy)) stored.set(proxy, new WeakRef(value));
+    // RivetKit stores the plain object for a proxy of its own, unless a method such as `shift` has returned that.
+    if (value !== target && !(value === proxy && targetKey) && !stored.has(proxy)) stored.set(proxy, new WeakRef(value));
     return proxy;
   };
 }
