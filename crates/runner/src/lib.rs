@@ -19,6 +19,7 @@
 //! - `failed_work`: schedules and messages that have failed for good;
 //! - `run_error`: the stored error of a workflow;
 //! - `unserved`: work that has found no runner;
+//! - `arguments`: those of a call from Rust, for the version of its runner;
 //! - `keyed`: calls with an idempotency key;
 //! - `serverless`: runners that connect when they are asked to;
 //! - `sql`: SQLite on the pages of an actor, for runners that have none and for operators;
@@ -27,6 +28,7 @@
 //!
 //! Not here: HTTP routes, tokens and WebSocket frames (`clinch-gateway`).
 
+mod arguments;
 mod callers;
 mod calls;
 mod directory;

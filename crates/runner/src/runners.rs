@@ -67,6 +67,8 @@ pub trait ClusterView: Send + Sync + 'static {
 pub struct ActionCodec {
     /// The request for an action with these arguments.
     pub request: fn(&str, &[u8]) -> Result<Request, ActorError>,
+    /// The body of that request for a runner that reads markers.
+    pub with_markers: fn(&[u8]) -> Result<Vec<u8>, ActorError>,
     /// The result in a response with this status and body.
     pub result: fn(u16, &[u8]) -> Result<Vec<u8>, ActorError>,
 }

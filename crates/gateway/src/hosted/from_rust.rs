@@ -7,18 +7,23 @@ use clinch_types::{ActorError, code, group, limits};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
+use super::markers::with_markers;
 use crate::codec::cbor::{self, CborError, rewrite};
 
 /// The conversions that [`clinch_runner::Runners`] needs for calls from Rust.
-pub const ACTION_CODEC: ActionCodec = ActionCodec { request, result };
+pub const ACTION_CODEC: ActionCodec = ActionCodec {
+    request,
+    with_markers,
+    result,
+};
 
 /// Errors of the preload. RivetKit passes on only the group `user`, which would end a Rust step or schedule as a refusal of the program.
 const OF_PRELOAD: [&str; 3] = ["actor_overloaded", "queue_not_declared", "state_too_large"];
 
 fn request(action: &str, args: &[u8]) -> Result<Request, ActorError> {
     let args = rewrite::arguments(Cow::Borrowed(args));
-    // The runner reads `["$x", y]` as a marker, also if that is the list of the arguments.
-    let args = rewrite::outbound(&args, true);
+    // Only the node of the runner knows whether that reads markers.
+    let args = rewrite::outbound(&args, false);
     let args = args.map_err(|error| {
         ActorError::new(group::ACTOR, code::INVALID_REQUEST, format!("arguments: {error}"))
     })?;
@@ -85,19 +90,6 @@ fn result(status: u16, body: &[u8]) -> Result<Vec<u8>, ActorError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn arguments_that_look_like_a_marker_are_escaped() {
-        let pair = |first: &str| {
-            let mut out = Vec::new();
-            cbor::head(&mut out, cbor::ARRAY, 2);
-            cbor::text(&mut out, first);
-            cbor::text(&mut out, "tea");
-            out
-        };
-        let sent = request("say", &pair("$5")).unwrap();
-        assert!(matches!(sent.body, Upload::Whole(body) if body.ends_with(&pair("$$5"))));
-    }
 
     #[test]
     fn error_of_the_preload_is_no_refusal_of_the_program() {

@@ -7,6 +7,7 @@
 pub(crate) mod counting;
 mod from_rust;
 pub(crate) mod json;
+mod markers;
 mod request;
 mod state_edit;
 

@@ -223,6 +223,7 @@ impl Runners {
         timeout: Duration,
     ) -> Result<Answer, CallError> {
         let mut request = (self.codec.request)(name, args)?;
+        crate::arguments::announce(&mut request.headers);
         crate::failed_work::add_secret(name, args, &mut request.headers);
         let watch = self.watch(actor, name, source, None);
         watch.pass_trace(&mut request.headers);

@@ -55,6 +55,11 @@ impl Protocol {
         self >= Self::Envoy8
     }
 
+    /// Whether the runner reads `["$x", y]` in CBOR as a marker. The earlier versions do not, nor does the crate for Rust, which has the last.
+    pub(crate) fn reads_markers(self) -> bool {
+        matches!(self, Self::Envoy6 | Self::Envoy8)
+    }
+
     /// The tag of the first request with SQL. Those for pages come before it, and version 6 has no staged commits.
     pub(super) fn first_sql_tag(self) -> u8 {
         if self == Self::Envoy6 { 9 } else { 12 }
