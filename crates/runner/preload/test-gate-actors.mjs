@@ -79,6 +79,27 @@ const wallet = (provider, options) =>
         c.broadcast("event", text);
         at(c.key[0], text);
       },
+      hurry: (c) => void insert(c.db).catch(ignore),
+      async hurryAroundTransaction(c) {
+        void insert(c.db);
+        const request = c.client().wallet.getOrCreate([c.key[0], "other"]).read();
+        const transaction = c.db.transaction(async (tx) => (await insert(tx), request));
+        void insert(c.db);
+        c.broadcast("event");
+        await transaction;
+      },
+      async hurryInsideBegin(c) {
+        c.state.spent++;
+        void c.db.execute("BEGIN");
+        void insert(c.db);
+        await c.client().wallet.getOrCreate([c.key[0], "other"]).read();
+        await c.db.execute("COMMIT");
+      },
+      async failAndTell(c) {
+        await c.db.execute("INSERT INTO missing VALUES (1)").catch(ignore);
+        c.broadcast("event");
+        return c.db.transaction(count);
+      },
       async beginWithKept(c) {
         await c.vars.db.execute("BEGIN");
         return insert(c.vars.db).catch((error) => error.message).finally(() => c.vars.db.execute("COMMIT"));

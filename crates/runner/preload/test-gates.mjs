@@ -83,6 +83,23 @@ const input = {
     while (events.length < 2) await delay(20);
     assert.deepEqual(events.flat(), ["first", "second"]);
   },
+  async "an unawaited statement whose commit is refused is not answered"(key) {
+    const { handle, id } = await open("wallet", key);
+    relay.refuseNext(id);
+    await assert.rejects(handle.hurry());
+  },
+  async "an unawaited statement and a transaction do not wait for each other"(key) {
+    const { handle } = await open("wallet", key);
+    const { event } = await connect(handle);
+    await Promise.all([event, handle.hurryAroundTransaction(), handle.hurryAroundTransaction()]);
+    await handle.hurryInsideBegin();
+    assert.equal(await handle.rows(), 7);
+  },
+  async "a statement with an error drops no output"(key) {
+    const { handle } = await open("wallet", key);
+    const { event } = await connect(handle);
+    assert.deepEqual(await Promise.all([event, handle.failAndTell()]), [1, 0]);
+  },
   async "a kept client cannot write inside BEGIN"(key) {
     const handle = client.wallet.getOrCreate([key]);
     assert.match(await handle.beginWithKept(), /^Inside BEGIN.*c\.db\.transaction/);

@@ -5,6 +5,7 @@
 
 import { AsyncResource } from "node:async_hooks";
 import process from "node:process";
+import { handlers } from "./handler.mjs";
 import { warn } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Handler } from "./handler.mjs" */
@@ -52,9 +53,10 @@ export class Input {
     return this.#waiting.flatMap(({ handler }) => handler ?? []);
   }
 
-  /** Whether the running code has a write that waits here. */
+  /** Whether the running code has a write that only its own outputs wait for: one that waits here, or one of SQL. */
   get hasOwnWrite() {
-    return this.#queued.size > 0 && this.delaysWriteOf(this.gate.database.caller());
+    const handler = this.gate.database.caller();
+    return this.delaysWriteOf(handler) || Boolean(handler.sqlWrites?.size);
   }
 
   get delaysEvents() {
@@ -163,25 +165,39 @@ export class Input {
   }
 
   /**
-   * Lets an output join the output gate when the writes of its handler have begun.
+   * Lets an output join the output gate when the writes of its handler have begun, and those of SQL have ended.
    * The outputs of others do not wait for those writes, because a transaction may be waiting for them.
    * @param {() => void} join
    * @param {boolean} isEvent
    */
   afterOwnWrites(join, isEvent) {
-    const { hasOwnWrite } = this;
-    if (!hasOwnWrite && !(isEvent && this.delaysEvents)) return join();
+    if (!this.hasOwnWrite && !(isEvent && this.delaysEvents)) return join();
     const handler = this.gate.database.caller();
-    if (!isEvent) return void this.#waiting.push({ handler, go: join });
-    const event = { go: join, isReady: !hasOwnWrite };
+    if (!isEvent) return this.#afterWritesOf(handler, join, true);
+    const event = { go: join, isReady: false };
     // Its reply must not overtake it.
     handler.expect(new Promise((resolve) => (event.go = () => resolve(join()))));
     this.#events.push(event);
-    const go = () => {
+    this.#afterWritesOf(handler, () => {
       event.isReady = true;
       while (this.#events[0]?.isReady) this.#events.shift()?.go();
+    });
+  }
+
+  /**
+   * @param {Handler} handler
+   * @param {() => void} then
+   * @param {boolean} mayBeAwaited Then it does not wait for writes behind a transaction of its own, which may await it.
+   */
+  #afterWritesOf(handler, then, mayBeAwaited = false) {
+    const running = handlers.getStore();
+    const go = () => {
+      const span = mayBeAwaited ? this.gate.transactions.askedBy(running) : undefined;
+      if (handler.sqlWrites?.size) void Promise.all(span?.writesBefore ?? handler.sqlWrites).then(then);
+      else then();
     };
-    if (hasOwnWrite) this.#waiting.push({ handler, go });
+    if (this.delaysWriteOf(handler)) this.#waiting.push({ handler, go });
+    else go();
   }
 
   /** @returns {Promise<void> | undefined} A save goes behind the calls that wait, so that they share it. */

@@ -65,7 +65,7 @@ class BodyWriter {
    */
   async write(call, args) {
     const bytes = sizeOf(args);
-    const isOpen = this.gate.isOpen(bytes);
+    const isOpen = this.#isOpen(bytes);
     if (isOpen && this.#waiting === 0) return call();
     // The source may reuse its buffer.
     args[0] = Buffer.from(args[0]);
@@ -86,7 +86,7 @@ class BodyWriter {
 
   /** @param {() => unknown} call */
   end(call) {
-    return this.#enqueue(call, this.gate.isOpen());
+    return this.#enqueue(call, this.#isOpen());
   }
 
   /** @param {() => unknown} call */
@@ -94,12 +94,18 @@ class BodyWriter {
     return this.#enqueue(call, false).catch(this.abort);
   }
 
+  /** Nothing tells which handler has made a chunk, so it waits for the SQL writes of all. */
+  #isOpen(bytes = 0) {
+    return this.gate.database.sqlWrites.size === 0 && this.gate.isOpen(bytes);
+  }
+
   /**
    * @param {() => unknown} call
    * @param {boolean} isOpen Whether all changes so far are committed.
    */
   #enqueue(call, isOpen, bytes = 0) {
-    return (this.#last = Promise.all([this.#last, isOpen || this.gate.hold(() => {}, bytes)]).then(call));
+    const [{ sqlWrites }, hold] = [this.gate.database, () => this.gate.hold(() => {}, bytes)];
+    return (this.#last = Promise.all([this.#last, isOpen || (sqlWrites.size > 0 ? Promise.all(sqlWrites).then(hold) : hold())]).then(call));
   }
 }
 

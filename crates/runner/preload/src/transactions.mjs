@@ -23,6 +23,8 @@ export class Span {
   hasBegun = true;
   /** @type {Promise<unknown> | undefined} The commit of the changes before it. */
   prepared;
+  /** @type {Promise<unknown>[]} The SQL writes of its handler that had not ended when it was asked for. Later ones wait for it. */
+  writesBefore = [];
   /** Whether it may have rows of which no event must tell yet. */
   hasWritten = false;
   /** @type {{ output: Buffer, edits: number }[]} The results of its callbacks. By them `onBeforeActionResponse` is known, which has no ray id. */
@@ -68,6 +70,11 @@ export class Transactions {
     return undefined;
   }
 
+  /** @param {Handler | undefined} handler Returns the first one that it has asked for, also if that has not begun. */
+  askedBy(handler) {
+    return [...this.#spans].find(({ opener }) => opener === handler);
+  }
+
   get isWanted() {
     return this.#spans.size > 0;
   }
@@ -91,9 +98,12 @@ export class Transactions {
     if (gate.isMigrating) return this.add(isManual);
     handlers.getStore()?.attempt?.beforeWrite?.();
     gate.loadState();
-    const isQueued = this.#spans.size > 0;
-    const first = isQueued ? Promise.all([this.#lastEnd, this.current?.ended]).then(() => nextTurn()).then(() => this.#confirm()) : this.#confirm();
+    // It may await a request that waits for one of these.
+    const writes = [...(gate.database.caller().sqlWrites ?? [])];
+    const isQueued = this.#spans.size > 0 || writes.length > 0;
+    const first = isQueued ? Promise.all([this.#lastEnd, this.current?.ended, ...writes]).then(() => nextTurn()).then(() => this.#confirm()) : this.#confirm();
     const span = this.add(isManual);
+    span.writesBefore = writes;
     this.#lastEnd = span.ended;
     if (first || !isManual) span.prepared = this.#begin(span, first);
     return span;
