@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clinch_actor::Deliveries;
 use clinch_types::ActorId;
 use tokio::time::Instant;
 
-use super::slow_calls::{LAPSES_AFTER, WIND_DOWN_MAX};
+use super::slow_calls::{LAPSES_AFTER, RESERVE, WIND_DOWN_MAX};
 
 /// See the module.
 pub(crate) struct Consumers {
@@ -41,12 +42,28 @@ impl Consumers {
         self.deliveries.limit_to(only);
     }
 
+    /// Whether a change that began now would have to wait for a message. It is false in a pause.
+    pub(crate) fn would_delay(&self) -> bool {
+        self.paused.is_none() && self.deliveries.any(|since| since.elapsed() < WIND_DOWN_MAX)
+    }
+
+    /// How long the pause has lasted.
+    pub(crate) fn paused_for(&self) -> Duration {
+        self.paused.map(|since| since.elapsed()).unwrap_or_default()
+    }
+
     /// Whether the change waits for a message.
     pub(crate) fn are_busy(&self) -> bool {
         self.hold_one_from(Instant::now())
     }
 
-    /// The same, for the messages that were delivered until this time.
+    /// Whether a slow action of this length, if it begins now, ends before the wait for messages does.
+    pub(crate) fn have_time_for(&self, length: Duration) -> bool {
+        self.paused
+            .is_some_and(|since| since.elapsed() + length + RESERVE < WIND_DOWN_MAX)
+    }
+
+    /// As [`Self::are_busy`], for the messages that were delivered until this time.
     pub(crate) fn hold_one_from(&self, time: Instant) -> bool {
         let is_recent = |since: Instant| since.elapsed() < WIND_DOWN_MAX;
         self.paused.is_some_and(is_recent) && self.deliveries.any(|since| since <= time && is_recent(since))

@@ -25,7 +25,7 @@ pub const WIND_DOWN_MAX: Duration = Duration::from_secs(31);
 const SLOW_KEPT: Duration = Duration::from_secs(600);
 const LONGEST_KEPT: Duration = Duration::from_secs(60);
 /// The time that a held call needs to reach the next owner, in addition to the time of its action.
-const RESERVE: Duration = Duration::from_secs(2);
+pub(super) const RESERVE: Duration = Duration::from_secs(2);
 /// A change counts as abandoned if it has not called [`SlowCalls::ask`] for this long.
 pub(super) const LAPSES_AFTER: Duration = Duration::from_secs(5);
 /// Pause after an attempt that was given up. It doubles with each further one.
@@ -73,6 +73,8 @@ pub(crate) struct SlowCalls {
     /// When a change that can be postponed last called [`SlowCalls::ask`].
     asked: Option<Instant>,
     failures: u32,
+    /// How long the attempts of this change have lasted that were given up.
+    in_vain: Duration,
     again_at: Option<Instant>,
     interrupts_until: Option<Instant>,
     held: Vec<(ActorId, Work)>,
@@ -183,7 +185,8 @@ impl SlowCalls {
     }
 
     fn give_up(&mut self) {
-        if self.stage.take_if(|stage| !stage.is_certain).is_some() {
+        if let Some(stage) = self.stage.take_if(|stage| !stage.is_certain) {
+            self.in_vain += stage.since.elapsed();
             let pause = AGAIN_MIN.saturating_mul(1 << self.failures.min(16));
             self.failures += 1;
             self.again_at = Some(Instant::now() + pause.min(AGAIN_MAX));
@@ -195,7 +198,7 @@ impl SlowCalls {
         let now = Instant::now();
         if self.closed.is_none() && self.asked.take_if(|at| now - *at >= LAPSES_AFTER).is_some() {
             self.give_up();
-            (self.failures, self.again_at) = (0, None);
+            (self.failures, self.in_vain, self.again_at) = (0, Duration::ZERO, None);
         }
         if let Some(stage) = self.stage.as_ref().filter(|_| self.closed.is_none()) {
             let (is_late, is_overtaken) = (now - stage.since >= WIND_DOWN_MAX, stage.is_overtaken);
@@ -224,6 +227,18 @@ impl SlowCalls {
     /// Whether any work is held back now.
     pub(crate) fn is_on(&self) -> bool {
         self.stage.is_some() || self.closed.is_some()
+    }
+
+    /// Whether the consumers of queues are paused. A change that has paused them in vain for [`WIND_DOWN_MAX`] goes on without that.
+    pub(crate) fn pauses_consumers(&self) -> bool {
+        let is_certain = self.stage.as_ref().is_some_and(|stage| stage.is_certain);
+        self.is_on() && (is_certain || self.in_vain < WIND_DOWN_MAX)
+    }
+
+    /// Whether a turn is running that has already outlasted a last stage.
+    pub(crate) fn has_slow_turn(running: &RunningTurns) -> bool {
+        let oldest = running.iter().next();
+        oldest.is_some_and(|turn| turn.began.elapsed() >= LAST_STAGE_MAX)
     }
 
     pub(crate) fn is_closed(&self) -> bool {

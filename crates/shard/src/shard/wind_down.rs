@@ -6,12 +6,14 @@
 //! Not here: which actions are slow, and when a stage ends (`crate::runtime::slow_calls`), the wait for messages (`crate::runtime::consumers`).
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use clinch_actor::{ActionKind, ActorMeta, Turn};
 use clinch_types::{ActorId, CallError, CallOp, CallRequest, Target, hosted, planted};
 use tokio::time::Instant;
 
 use super::Shard;
+use crate::runtime::slow_calls::SlowCalls;
 use crate::{Callee, PendingCall, Work};
 
 /// A shard, as a planned change sees it.
@@ -29,8 +31,12 @@ impl WindDown<'_> {
         self.ask(true)
     }
 
-    /// The same for a change that holds no calls back. It only pauses the consumers of queues.
+    /// The same for a change that holds no calls back. It only pauses the consumers of queues, and does not begin that beside a slow turn,
+    /// which would make it fail.
     pub fn are_messages_done(&mut self) -> bool {
+        if self.0.consumers.would_delay() && SlowCalls::has_slow_turn(&self.0.diagnostics.running) {
+            return false;
+        }
         self.0.consumers.asked = Some(Instant::now());
         self.pause_consumers();
         !self.0.consumers.are_busy()
@@ -44,7 +50,7 @@ impl WindDown<'_> {
 
     /// Begins, continues or ends the pause. A consumer goes on if work that the change waits for may wait for one of its messages.
     fn pause_consumers(&mut self) {
-        let paused = self.0.consumers.follow(self.0.slow_calls.is_on());
+        let paused = self.0.consumers.follow(self.0.slow_calls.pauses_consumers());
         let shard = &*self.0;
         shard.consumers.limit_to(paused.map(|since| {
             // Such work may wait through actors of other shards.
@@ -60,6 +66,11 @@ impl WindDown<'_> {
             });
             senders.map(|sender| sender.actor).collect()
         }));
+    }
+
+    /// How long the consumers of queues have been paused.
+    pub fn paused_for(&self) -> Duration {
+        self.0.consumers.paused_for()
     }
 
     /// Whether work is held back.
@@ -100,7 +111,7 @@ impl WindDown<'_> {
         let shard = &*self.0;
         let is_needed = |(id, work): &(ActorId, Work)| {
             let actor = shard.actors.get(id).zip(work.call());
-            actor.is_some_and(|(actor, call)| is_awaited(shard, &actor.meta, call))
+            actor.is_some_and(|(actor, call)| is_awaited(shard, &actor.meta, call, None))
         };
         if is_due || shard.slow_calls.held().iter().any(is_needed) {
             self.release();
@@ -134,7 +145,7 @@ impl WindDown<'_> {
         let is_left = shard.slow_calls.is_closed() && kind == ActionKind::Exclusive;
         if length.is_none() && !is_left
             || is_of_runner(&actor.meta, what)
-            || is_awaited(shard, &actor.meta, call)
+            || is_awaited(shard, &actor.meta, call, length)
             || planted!("slow-calls-not-held")
         {
             return false;
@@ -197,9 +208,11 @@ fn is_of_runner(actor: &ActorMeta, action: &str) -> bool {
     hosted::is_hosted(&actor.name) && action != hosted::CALL
 }
 
-/// Whether work that the change waits for may wait for this call of an actor. Nothing shows which calls a consumer needs.
-fn is_awaited(shard: &Shard, actor: &ActorMeta, call: &PendingCall) -> bool {
-    (call.is_of_actor && shard.consumers.are_busy()) || is_awaited_by_turn(shard, actor, call)
+/// Whether work that the change waits for may wait for this call of an actor. Nothing shows which calls a consumer needs, so it
+/// gets all, except one of a slow action whose `length` would outlast the wait.
+fn is_awaited(shard: &Shard, actor: &ActorMeta, call: &PendingCall, length: Option<Duration>) -> bool {
+    let is_in_time = length.is_none_or(|length| shard.consumers.have_time_for(length));
+    (call.is_of_actor && is_in_time && shard.consumers.are_busy()) || is_awaited_by_turn(shard, actor, call)
 }
 
 fn is_awaited_by_turn(shard: &Shard, actor: &ActorMeta, call: &PendingCall) -> bool {

@@ -23,6 +23,9 @@ impl Packer {
                 continue;
             };
             ran(&job);
+            while job.ends_with("endless") {
+                c.get::<Packer>("other").seal(String::clone(&job)).await?;
+            }
             gate(&job).acquire().await.unwrap().forget();
             if !job.ends_with("dropped") {
                 c.get::<Packer>("other").stamp().await?;
@@ -34,6 +37,13 @@ impl Packer {
     #[action]
     async fn stamp(&mut self) {
         sleep(Duration::from_secs(1)).await;
+    }
+
+    #[action]
+    async fn seal(&mut self, job: String) {
+        ran(&format!("{job} begun"));
+        sleep(Duration::from_secs(3)).await;
+        ran(&format!("{job} ended"));
     }
 
     #[action]
@@ -124,4 +134,53 @@ async fn message_that_a_running_turn_awaits_is_delivered_during_a_change() {
     gate("ordered job").add_permits(1);
     order.await.unwrap().unwrap();
     eventually("the shard is at rest", || may_go_on(&engine, STOP)).await;
+}
+
+/// Asks once per second, until the change may go on.
+async fn goes_on_within(seconds: u32, engine: &Engine, ask: Ask) -> bool {
+    for _ in 0..seconds {
+        if may_go_on(engine, ask).await {
+            return true;
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+    false
+}
+
+#[tokio::test(start_paused = true)]
+async fn wait_for_a_long_job_leaves_no_slow_action_running() {
+    for (job, ask) in [("stop, endless", STOP), ("drain, endless", DRAIN)] {
+        let engine = start("sealer", &[job]).await;
+        assert!(goes_on_within(33, &engine, ask).await, "{job}");
+        let (begun, ended) = (runs(&format!("{job} begun")), runs(&format!("{job} ended")));
+        assert!(begun > 1 && begun == ended, "{job}: {ended} of {begun}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn change_that_has_paused_consumers_in_vain_goes_on_without_them() {
+    let engine = start("patient", &["first in vain", "second in vain"]).await;
+    assert!(!may_go_on(&engine, DRAIN).await);
+    gate("first in vain").add_permits(1);
+    for _ in 0..32 {
+        may_go_on(&engine, DRAIN).await;
+        sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(runs("second in vain"), 0);
+    engine.with_shard(|shard| WindDown(shard).close()).await;
+    engine.with_shard(|shard| WindDown(shard).open()).await;
+    assert!(goes_on_within(4, &engine, DRAIN).await);
+    assert_eq!(runs("second in vain"), 1);
+    assert!(!may_go_on(&engine, STOP).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn balancing_pauses_no_consumer_beside_a_slow_turn() {
+    let engine = start("busy", &["first beside", "second beside"]).await;
+    let slow = tokio::spawn(engine.get::<Packer>("slow").seal("beside".into()).into_future());
+    sleep(Duration::from_secs(1)).await;
+    assert!(!may_go_on(&engine, BALANCE).await);
+    gate("first beside").add_permits(1);
+    slow.await.unwrap().unwrap();
+    assert_eq!(runs("second beside"), 1);
 }
