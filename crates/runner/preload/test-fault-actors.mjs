@@ -84,6 +84,13 @@ export const faultActors = {
     },
     actions: { tally, plan: (c) => c.schedule.after(0, "tally"), read: (c) => c.state.count },
   }),
+  presence: actor({
+    state: { count: 0 },
+    onWebSocket: (_, socket) => socket.send("hello"),
+    onConnect: (c, conn) => void (conn.params?.user && c.state.count++),
+    onDisconnect: (c, conn) => void (conn.params?.user && c.state.count--),
+    actions: { read: (c) => c.state.count },
+  }),
   reception: actor({
     state: { guests: 0, left: 0 },
     db: db({ onMigrate: (sql) => sql.execute("CREATE TABLE IF NOT EXISTS guests AS SELECT 0 AS n") }),

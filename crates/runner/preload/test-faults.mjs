@@ -139,11 +139,24 @@ const countsOnce = (begin) => async (key) => {
   return () => (relay.release(id), staysAt(handle, 1));
 };
 
+/** Only the first commit of a visit passes before the kill. */
+const comesAndGoes = (visit) => async (key) => {
+  const { handle, id } = await open("presence", key);
+  relay.hold(id);
+  await Promise.all([once(relay, `commit ${id}`), void visit(asUser("presence", key, "a")).catch(ignore)]);
+  const next = Promise.race([once(relay, `commit ${id}`), delay(2 * EARLY_MS)]);
+  relay.release(id);
+  relay.hold(id);
+  await next;
+  return () => (relay.release(id), staysAt(handle, 0));
+};
+
 /** Each prepares an actor for the kill of its runner, and returns the check. */
 export const faultKills = {
   "a schedule counts once": countsOnce((handle) => handle.plan()),
   "a message counts once beside its event": countsOnce((handle) => handle.send("jobs", 0)),
   "onDisconnect counts once beside its event": countsOnce(async (_, key) => (await rawSocket(asUser("tallying", key, "a"))).close()),
+  "onDisconnect undoes only an onConnect that is stored": comesAndGoes(rawSocket),
   async "onDisconnect runs for each lost connection"(key) {
     const { handle } = await openRoom("room", key, ["a", "b"]);
     await asUser("room", key, "c").read();

@@ -23,12 +23,14 @@ export class Attempt {
   reads = new Set();
   /** Whether it has scheduled the action of its own handler. */
   hasSuccessor = false;
+  /** @type {(() => void) | undefined} Runs before each of its requests. */
+  beforeRequest;
   #gate;
   #unsigned;
 
   /**
    * @param {Handler} handler
-   * @param {() => void} [beforeWrite] Runs when it begins a change or a transaction.
+   * @param {(isOfState?: boolean) => void} [beforeWrite] Runs when it begins a change or a transaction.
    */
   constructor({ gate }, beforeWrite) {
     this.beforeWrite = beforeWrite;
@@ -37,8 +39,8 @@ export class Attempt {
     this.#unsigned = gate.authors.unsigned;
   }
 
-  noteChange() {
-    this.beforeWrite?.();
+  noteChange(isOfState = false) {
+    this.beforeWrite?.(isOfState);
     this.isChanged = true;
   }
 
@@ -49,6 +51,10 @@ export class Attempt {
   async hasChanged() {
     const open = this.isChanged ? [] : [...this.requests, ...this.reads];
     if (open.length > 0) await Promise.race([Promise.all(open), delay(ANSWER_MS, undefined, { ref: false })]);
+    return this.hasChangedSoFar();
+  }
+
+  hasChangedSoFar() {
     this.#gate.findChange();
     return this.mayHaveChanged || this.#gate.authors.unsigned !== this.#unsigned;
   }
@@ -75,7 +81,7 @@ export class Authors {
     const watchStore = (store) => store && onAssignment(store, "state", (_, old) => {
       this.#isSigned = true;
       if (old === undefined) return;
-      noteChange();
+      handlers.getStore()?.attempt?.noteChange(true);
       if (handlers.getStore()?.what === "run") this.ofRun++;
     });
     watchStore(memory.persistState);

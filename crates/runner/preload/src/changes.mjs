@@ -68,7 +68,12 @@ export function wrapChanges({ ActorContext, ConnHandle, Kv, Queue, Schedule }) {
   /** @type {Wrapper} */
   const track = (store, call) => {
     noteUse(store[GATE]);
-    return store[GATE].track(call());
+    const [write, handler] = [store[GATE].track(call()), store[HANDLER] ?? handlers.getStore()];
+    if (!handler) return write;
+    const end = () => handler.openWrites--;
+    handler.openWrites++;
+    write.then(end, end);
+    return write;
   };
   wrap(Kv, KV_WRITES, track);
   wrap(Queue, "send", track);

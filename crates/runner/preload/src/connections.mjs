@@ -1,12 +1,15 @@
 // Runs `onDisconnect` for the connections that a crash has taken, when their actor next starts. RivetKit forgets them.
 //
 // Invariant: the row of a connection is a receipt, so it is deleted only after the changes of its `onDisconnect` are committed.
+// It is stored in the commit of the state that its `onConnect` has changed, or before any other effect of that hook.
 
 import { Buffer } from "node:buffer";
 import { setTimeout as delay } from "node:timers/promises";
 import { Attempt } from "./attempts.mjs";
+import { sharesCommits } from "./finished.mjs";
 import { handlers } from "./handler.mjs";
 import { gateOf } from "./ownership.mjs";
+/** @import { Finished } from "./finished.mjs" */
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Handler } from "./handler.mjs" */
 /** @import { Callback, Native } from "./wrap.mjs" */
@@ -14,11 +17,16 @@ import { gateOf } from "./ownership.mjs";
 /** The beginning of the key of a row. The id of the connection follows. The value has its parameters and its state. */
 const CONNECTION = "clinch.conn.";
 const LOAD = `SELECT key, CAST(value AS TEXT) FROM _rivet_meta WHERE key GLOB '${CONNECTION}*'`;
-const STORE = "INSERT OR REPLACE INTO _rivet_meta (key, value) SELECT value ->> 0, CAST(value ->> 1 AS BLOB) FROM json_each(?)";
+/** It commits nothing if the rows are there. */
+const STORE = `INSERT INTO _rivet_meta (key, value) SELECT value ->> 0, CAST(value ->> 1 AS BLOB) FROM json_each(?) WHERE true
+  ON CONFLICT (key) DO UPDATE SET value = excluded.value WHERE value != excluded.value`;
 /** How long a start waits for the hooks. The others run beside its calls, because a start that takes 5 s fails. */
 const START_WAIT_MS = 2000;
 /** How long a stop waits for those that have begun during its last save. */
 const STOP_WAIT_MS = 2000;
+
+/** @type {(conn: Native) => string[]} */
+const rowOf = (conn) => [CONNECTION + conn.id(), `${conn.params().toString("hex")} ${conn.state().toString("hex")}`];
 
 /** The rows of one generation. */
 class Rows {
@@ -37,7 +45,7 @@ class Rows {
    * @param {Native} conn
    */
   store(gate, conn) {
-    const [key, row] = [CONNECTION + conn.id(), `${conn.params().toString("hex")} ${conn.state().toString("hex")}`];
+    const [key, row] = rowOf(conn);
     if (this.known.get(key) === row) return this.#last;
     this.known.set(key, row);
     if (this.#unsent.push([key, row]) > 1) return this.#last;
@@ -48,6 +56,30 @@ class Rows {
     };
     // It would wait for a transaction, and that perhaps for what is behind it.
     return (this.#last = gate.track(database.runOwn(write, !transactions.isWanted)));
+  }
+
+  /**
+   * Lets the first save that has a change of `onConnect` store the row.
+   * @param {Gate} gate
+   * @param {Native} conn
+   * @param {() => boolean} hasChanged
+   */
+  offer(gate, conn, hasChanged) {
+    /** @type {Finished} */
+    const finished = {};
+    let hasEnded = false;
+    gate.finished.set(finished, () => {
+      finished.row = hasEnded || hasChanged() ? rowOf(conn) : undefined;
+      // Whether this save stores it is unknown.
+      if (finished.row && !this.known.has(finished.row[0])) this.known.set(finished.row[0], "");
+      return Boolean(finished.row);
+    });
+    const withdraw = () => void gate.finished.delete(finished);
+    return {
+      withdraw,
+      /** Saves the state, and stores the row if that has not. */
+      settle: () => ((hasEnded = true), gate.hold(() => (withdraw(), this.store(gate, conn)), 0, "own", finished)),
+    };
   }
 
   /** @param {Native} conn Its row is deleted when the running handler has ended, and its changes are committed. */
@@ -120,32 +152,39 @@ export function withLostConnections({ onMigrate, onBeforeActorStart, onConnect, 
     async onConnect(error, payload) {
       const [gate, handler] = [gateOf(payload.ctx), /** @type {Handler} */ (handlers.getStore())];
       const [rows, isSocket] = [rowsOf(gate), "sec-websocket-key" in (payload.request?.headers ?? {})];
-      const [id, stored] = [payload.conn.id(), isSocket ? rows.store(gate, payload.conn) : undefined];
+      // RivetKit itself stores a connection that hibernates, and the state of a workflow.
+      const shares = onConnect && gate.quickSaves.isAllowed && !gate.transactions.isWanted && !payload.conn.isHibernatable() && sharesCommits(gate);
+      const [id, stored] = [payload.conn.id(), isSocket && !shares ? rows.store(gate, payload.conn) : undefined];
       rows.due.set(id, stored);
       if (stored) await stored;
       if (!onConnect) return;
+      let [isInHook, hasRow] = [true, Boolean(stored)];
       // A row for each HTTP call would cost two commits, so it gets one only before its first write.
-      const storeFirst = () => {
-        attempt.beforeWrite = undefined;
+      const storeFirst = (isOfState = false) => {
+        if (hasRow || (isOfState && shares) || !handler.isRunning || !rows.due.has(id)) return;
+        hasRow = true;
         // Until the change is saved too, a crash would undo what has not happened.
-        if (handler.isRunning && rows.due.has(id)) rows.store(gate, payload.conn)?.then(() => isInHook && gate.confirmUnlessInTransaction()).catch(() => {});
+        rows.store(gate, payload.conn)?.then(() => isInHook && gate.confirmUnlessInTransaction()).catch(() => {});
       };
-      const attempt = (handler.attempt = new Attempt(handler, isSocket ? undefined : storeFirst));
-      let isInHook = true;
+      const attempt = (handler.attempt = new Attempt(handler, storeFirst));
+      if (isSocket) attempt.beforeRequest = storeFirst;
+      const offer = shares ? rows.offer(gate, payload.conn, () => rows.due.has(id) && attempt.hasChangedSoFar()) : undefined;
       try {
-        await onConnect(error, payload);
-      } catch (thrown) {
-        // RivetKit calls no `onDisconnect` for a connection that it has refused.
-        rows.due.delete(id);
-        rows.release(payload.conn);
-        attempt.beforeWrite = undefined;
-        throw thrown;
+        await onConnect(error, payload).catch((/** @type {unknown} */ thrown) => {
+          // RivetKit calls no `onDisconnect` for a connection that it has refused.
+          rows.due.delete(id);
+          rows.release(payload.conn);
+          throw thrown;
+        }).finally(() => (isInHook = false));
+        await handler.statements;
+        const needsRow = isSocket || hasRow || handler.hasSent || (await attempt.hasChanged());
+        if (!needsRow || !rows.due.has(id)) return;
+        const end = offer && !hasRow && !gate.transactions.isWanted ? offer.settle() : rows.store(gate, payload.conn);
+        rows.due.set(id, end);
+        await end;
       } finally {
-        isInHook = false;
+        offer?.withdraw();
       }
-      await handler.statements;
-      const needsRow = !attempt.beforeWrite || handler.hasSent || (await attempt.hasChanged());
-      if (needsRow && rows.due.has(id)) await rows.store(gate, payload.conn);
     },
     // RivetKit also runs it for a connection that is still opening, and a second time if the client leaves during a stop.
     async onDisconnectFinal(error, payload) {

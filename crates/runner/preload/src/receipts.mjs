@@ -85,7 +85,7 @@ async function settle(handler, receipts) {
   /** @type {unknown} */
   let written;
   void statements?.then(() => (written = statements));
-  gate.finished.set(finished, () => handler.statements === written);
+  gate.finished.set(finished, () => !gate.transactions.isWanted && handler.statements === written && handler.openWrites === 0);
   const settled = gate.hold(() => (gate.finished.delete(finished), forget(gate, receipts)), 0, "own", finished).catch(report);
   try {
     gate.ctx.waitUntil(settled.then(() => null));
@@ -96,7 +96,7 @@ async function settle(handler, receipts) {
 }
 
 /** @type {(gate: Gate) => boolean} */
-const isAborted = ({ ctx, memory }) => !ctx || ctx.aborted?.() || memory.actorAbort?.signal.aborted;
+export const isAborted = ({ ctx, memory }) => !ctx || ctx.aborted?.() || memory.actorAbort?.signal.aborted;
 
 /**
  * Whether the actor's stop is certainly no ordinary sleep, which would repeat the same work after each wake.

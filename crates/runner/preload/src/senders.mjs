@@ -78,6 +78,7 @@ function ownWait(handler, callsActor, bytes) {
   if (handler.isDetached || (isLeftOver && !callsActor)) return undefined;
   if (gate.failure) return Promise.reject(gate.failure);
   handler.hasSent = true;
+  handler.attempt?.beforeRequest?.();
   const span = gate.transactions.of(handler);
   if (span) return span.prepared;
   return gate.transactions.includes(handler) || gate.mayPassTransaction(handler) ? undefined : gate.confirm(callsActor, bytes);
