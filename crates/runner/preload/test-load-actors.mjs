@@ -27,6 +27,16 @@ const working = (options) => actor({
   },
 });
 
+const trading = actor({
+  state: { count: 0 },
+  actions: {
+    read: (c) => c.state.count,
+    add: (c) => ++c.state.count,
+    forward: (c) => c.client().trading.getOrCreate(c.key).add(),
+    pay: (c, to, place) => untilAllowed(place).then(() => c.client().trading.getOrCreate([to]).forward()),
+  },
+});
+
 /** The preload drops only a call that has waited so long. */
 const WAIT_MIN_MS = 1000;
 
@@ -57,4 +67,4 @@ const ordering = actor({
   },
 });
 
-export const loadActors = { working: working({}), hurried: working({ actionTimeout: 1500 }), graceless: working({ sleepGracePeriod: 300 }), ordering };
+export const loadActors = { working: working({}), hurried: working({ actionTimeout: 1500 }), graceless: working({ sleepGracePeriod: 300 }), ordering, trading };

@@ -2,8 +2,8 @@
 
 import assert from "node:assert/strict";
 import { setTimeout as delay } from "node:timers/promises";
-import { connect, ignore, letProceed, open, reaches } from "./test-clients.mjs";
-import { PORT, PRELOAD, connectRunner, kill } from "./test-harness.mjs";
+import { EARLY_MS, connect, ignore, letProceed, open, reaches } from "./test-clients.mjs";
+import { PORT, PRELOAD, client, connectRunner, kill } from "./test-harness.mjs";
 
 const inspect = (id, path) => fetch(`http://127.0.0.1:${PORT}/gateway/${id}/inspector/${path}`);
 /** The age of the oldest work, as a node asks for it. */
@@ -27,6 +27,18 @@ export const runningWork = {
   "a move waits for a step": counts((handle, key) => handle.send("jobs", key)),
   "a move waits for an action only until its timeout": counts((handle) => handle.work(), "hurried", ignore),
 
+  async "an actor that is about to move begins no late call of others over a connection"(key) {
+    const [handle, payee] = [client.trading.getOrCreate([key]), `${key}-payee`];
+    const { conn } = await connect(handle);
+    letProceed(key);
+    await conn.pay(payee, key);
+    await fetch(`http://127.0.0.1:${PORT}/gateway/${await handle.resolve()}/inspector/clinch-running`, { headers: { "x-clinch-cause": `${Date.now()}` } });
+    await delay(2 * EARLY_MS);
+    assert.equal(await conn.add(), 1);
+    await assert.rejects(conn.pay(payee, key), { code: "restarting" }).finally(() => conn.dispose());
+    assert.equal(await client.trading.getOrCreate([payee]).add(), 2);
+  },
+
   async "work that a stop cuts off counts as a failure"(key) {
     const { handle, id } = await open("graceless", key);
     await Promise.all([reaches("work", key), handle.plan()]);
@@ -48,5 +60,33 @@ export async function shutdownAnswersConnections() {
     await runner.ended;
   } finally {
     await Promise.all([conn.dispose(), kill(runner)]);
+  }
+}
+
+/** The payments begin too late to count as running at the signal. */
+export async function shutdownFinishesMutualCalls() {
+  const runners = [await connectRunner(PRELOAD)];
+  const pay = (from, to, place) => client.trading.getOrCreate([from]).pay(to, place);
+  try {
+    letProceed("at-once");
+    await pay("a", "b", "at-once");
+    const first = client.working.getOrCreate(["first"]).work();
+    await reaches("work", "first");
+    runners[0].kill("SIGTERM");
+    await delay(2000);
+    const mutual = Promise.all([pay("a", "b", "mutual-a"), pay("b", "a", "mutual-b")]);
+    await Promise.all([reaches("work", "mutual-a"), reaches("work", "mutual-b")]);
+    letProceed("first");
+    await first.then(() => delay(EARLY_MS));
+    const late = pay("a", "c", "at-once");
+    late.catch(ignore);
+    await delay(EARLY_MS);
+    ["mutual-a", "mutual-b"].forEach(letProceed);
+    assert.deepEqual(await mutual, [2, 1]);
+    await runners[0].ended;
+    runners.push(await connectRunner(PRELOAD));
+    assert.equal(await late, 1);
+  } finally {
+    await Promise.all(runners.map(kill));
   }
 }

@@ -156,3 +156,9 @@ export function hookTimeout(hook, ms) {
 export function errorForCaller(code, message) {
   return new Error(ERROR_PREFIX + JSON.stringify({ group: "user", code, message, public: true }));
 }
+
+/** @param {boolean} isHttp Such a call is sent again by its node (`socket/tunnels.rs`), or else by RivetKit's client. */
+export function notBegun(isHttp) {
+  const [group, code] = isHttp ? ["guard", "actor_stopped_while_waiting"] : ["actor", "restarting"];
+  return new Error(ERROR_PREFIX + JSON.stringify({ group, code, message: "the call has not begun, because its runner shuts down" }));
+}

@@ -5,6 +5,7 @@
 
 import { Buffer } from "node:buffer";
 import { setTimeout as delay } from "node:timers/promises";
+import { afterLastCalls, noteQuestion } from "./last-calls.mjs";
 import { gateOf } from "./ownership.mjs";
 import { reportFailure } from "./reports.mjs";
 import { atEnd, wrap } from "./wrap.mjs";
@@ -69,6 +70,7 @@ export function noteRunningWork(callbacks, graceMs, timeoutMs) {
   /** @type {Callback} */
   const answer = async (error, payload) => {
     if (payload?.request?.uri !== QUESTION) return onRequest(error, payload);
+    noteQuestion(payload);
     const [oldest] = workOf(gateOf(payload.ctx));
     return { status: 200, body: Buffer.from(oldest ? `${Math.ceil(performance.now() - oldest.began)}` : "") };
   };
@@ -88,6 +90,6 @@ export function wrapRunningWork({ ActorContext, CoreRegistry }) {
     const last = performance.now() + LATER_WORK_MS;
     const isBusy = () => [...running.keys()].some((gate) => workOf(gate)[0]?.began <= last);
     while (isBusy()) await delay(LOOK_MS);
-    return call();
+    return afterLastCalls(call);
   });
 }

@@ -1,4 +1,4 @@
-// Carries the trace context of a call on to the spans and the calls that its handler makes.
+// Carries the trace context and the cause of a call on to the spans and the calls that its handler makes.
 //
 // An action does not get the headers of its request. Both have the ray id, which the node adds to a traced request that has none.
 
@@ -13,30 +13,36 @@ const SPARE_TRACEPARENT = "x-clinch-traceparent";
 const OPEN_TELEMETRY = Symbol.for("opentelemetry.js.api.1");
 /** RivetKit passes this header on to all calls that a call causes. */
 export const RAY_ID = "x-rivet-ray-id";
+/** The header with the time at which the first work of a chain of calls has begun, in ms since 1970. */
+export const CAUSE = "x-clinch-cause";
 /** A request that fails before its action leaves its entry behind. */
 const TRACES_MAX = 1024;
 
-/** @type {{ key: string, trace: Trace }[]} The requests whose actions have not begun, oldest first. */
+/** @type {{ key: string, trace?: Trace, cause?: number }[]} The requests whose actions have not begun, oldest first. */
 const traced = [];
 
 /** @type {(headers: Native) => Trace | undefined} */
 const traceIn = (headers) => (headers?.traceparent ? { traceparent: headers.traceparent, tracestate: headers.tracestate } : undefined);
 
+/** @type {(headers: Native) => number | undefined} */
+export const causeIn = (headers) => Number(headers?.[CAUSE]) || undefined;
+
 /** @param {Native} payload That of `onBeforeConnect`. */
 export function noteTrace({ ctx, request: { headers } }) {
-  const trace = traceIn(headers);
-  if (trace && traced.push({ key: ctx.actorId() + headers[RAY_ID], trace }) > TRACES_MAX) traced.shift();
+  const [trace, cause] = [traceIn(headers), causeIn(headers)];
+  if ((trace ?? cause) && traced.push({ key: ctx.actorId() + headers[RAY_ID], trace, cause }) > TRACES_MAX) traced.shift();
 }
 
 /**
  * @param {Handler} handler
  * @param {Native} payload
- * @returns {Trace | undefined}
  */
-export function takeTrace({ gate }, { ctx, request, args, output }) {
+export function takeTrace(handler, { ctx, request, args, output }) {
   const ray = args && !output && traced.length > 0 && ctx.invocationTraceContext?.()?.rayId;
-  const at = ray ? traced.findIndex(({ key }) => key === gate.actorId + ray) : -1;
-  return at < 0 ? traceIn(request?.headers) : traced.splice(at, 1)[0].trace;
+  const at = ray ? traced.findIndex(({ key }) => key === handler.gate.actorId + ray) : -1;
+  const { trace, cause } = at < 0 ? { trace: traceIn(request?.headers), cause: causeIn(request?.headers) } : traced.splice(at, 1)[0];
+  handler.trace = trace;
+  handler.cause = cause;
 }
 
 /** @type {{ keys: (trace: Trace) => string[], get: (trace: Native, name: string) => unknown }} */

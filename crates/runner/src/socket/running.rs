@@ -5,14 +5,30 @@
 
 use std::time::Duration;
 
+use clinch_types::WallMs;
 use tokio::time::Instant;
 
-use crate::protocol::{Output, TunnelId};
+use crate::protocol::{Headers, Output, TunnelId};
 
 /// The preload answers with the age of the oldest work in ms, or with an empty body. It leaves out work that is past its timeout.
 pub(super) const PATH: &str = "/inspector/clinch-running";
 /// For how long an answer holds.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
+
+/// The header of an actor's call with the time at which the first work of that chain of calls has begun.
+const CAUSE: &str = "x-clinch-cause";
+
+/// Whether an actor has made this request for work that had begun by this time.
+pub(super) fn is_caused_by(headers: &Headers, time: WallMs) -> bool {
+    headers
+        .iter()
+        .any(|(name, value)| name == CAUSE && value.parse::<u64>().is_ok_and(|began| began <= time.0))
+}
+
+/// With a last cause, the question says that the actor finishes. The preload then holds back the calls that the node does not see.
+pub(super) fn question_headers(last_cause: Option<WallMs>) -> Headers {
+    Vec::from_iter(last_cause.map(|last| (CAUSE.to_owned(), last.0.to_string())))
+}
 
 /// What one generation knows.
 #[derive(Clone, Copy, Default)]
@@ -71,6 +87,19 @@ impl RunningWork {
 mod tests {
     use super::*;
     use crate::protocol::ResponseHead;
+
+    #[test]
+    fn only_a_call_for_earlier_work_counts_as_caused() {
+        for (name, value, is_caused) in [
+            (CAUSE, "5", true),
+            (CAUSE, "6", false),
+            (CAUSE, "", false),
+            ("other", "5", false),
+        ] {
+            let headers: Headers = vec![(name.to_owned(), value.to_owned())];
+            assert_eq!(is_caused_by(&headers, WallMs(5)), is_caused, "{name} {value}");
+        }
+    }
 
     #[test]
     fn running_work_delays_a_move_only_if_it_has_begun_before() {

@@ -149,11 +149,11 @@ impl Tunnels {
     }
 
     /// Sends a `GET` of the node itself, which is no tunnel. Its sender takes the response, and removes the route.
-    pub(super) fn ask(&mut self, id: TunnelId, path: &str) {
+    pub(super) fn ask(&mut self, id: TunnelId, path: &str, headers: Headers) {
         let head = RequestHead {
             method: "GET".to_owned(),
             path: path.to_owned(),
-            headers: Vec::new(),
+            headers,
         };
         let input = Input::Request {
             to: self.recipient(),
@@ -407,6 +407,15 @@ impl Tunnels {
         }
     }
 
+    /// Lets the gateway look for the actor again, for a request that has not begun.
+    pub(super) fn send_again(&mut self, id: TunnelId) {
+        if let Some(tunnel) = self.remove(id) {
+            self.effects
+                .to_gateways
+                .push((tunnel.downlink, Down::Retry, None));
+        }
+    }
+
     fn abort(&mut self, id: TunnelId, reason: &str) {
         let Some(tunnel) = self.remove(id) else { return };
         tunnel.downlink.send(Down::perhaps(reason));
@@ -477,14 +486,14 @@ fn name_an_encoding(headers: &mut Headers) {
     }
 }
 
-/// Whether this is RivetKit's answer to a call that a stop has cut off, in any encoding. Its client would send that call again.
-fn is_cut_off(head: &ResponseHead) -> bool {
+/// Whether this is RivetKit's answer for this failure of a call, in any encoding.
+fn is_failure(head: &ResponseHead, group: &str, code: &str) -> bool {
     #[derive(Deserialize)]
     struct Failure {
         group: String,
         code: String,
     }
-    if head.status != 500 || head.has_chunks {
+    if head.status < 500 || head.has_chunks {
         return false;
     }
     let body = head.body.as_slice();
@@ -492,9 +501,18 @@ fn is_cut_off(head: &ResponseHead) -> bool {
         .ok()
         .or_else(|| ciborium::from_reader(body).ok());
     // BARE has two bytes of its version, and then each text behind its length.
-    body.get(2..)
-        .is_some_and(|bare| bare.starts_with(b"\x05actor\x0ddropped_reply"))
-        || failure.is_some_and(|failure| failure.group == "actor" && failure.code == "dropped_reply")
+    let mut texts = Vec::new();
+    for text in [group, code] {
+        texts.extend(u8::try_from(text.len()).ok());
+        texts.extend_from_slice(text.as_bytes());
+    }
+    body.get(2..).is_some_and(|bare| bare.starts_with(&texts))
+        || failure.is_some_and(|failure| failure.group == group && failure.code == code)
+}
+
+/// Whether this is how the preload refuses a call that it has held back in a shutdown. No node gives that code, so no action passes it on.
+pub(super) fn was_held_back(head: &ResponseHead) -> bool {
+    is_failure(head, "guard", "actor_stopped_while_waiting")
 }
 
 /// The messages for the beginning of a response.
@@ -509,7 +527,8 @@ fn response(mut head: ResponseHead) -> Vec<Down> {
     if head.status == 503 && is_refused && header("x-rivet-actor-generation").is_none() {
         return vec![Down::Retry];
     }
-    if is_cut_off(&head) {
+    // A stop has cut the call off, and RivetKit's client would send it again.
+    if is_failure(&head, "actor", "dropped_reply") {
         return vec![Down::perhaps("the actor stopped before it answered")];
     }
     if head
@@ -568,6 +587,25 @@ mod tests {
                     "{status} {code}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn a_call_that_a_shutdown_has_held_back_is_sent_again() {
+        for (status, code, is_sent_again) in [
+            (500, "actor_stopped_while_waiting", true),
+            (503, "actor_stopped_while_waiting", true),
+            (200, "actor_stopped_while_waiting", false),
+            (500, "called_actor_stopped_while_waiting", false),
+        ] {
+            let json = serde_json::json!({"code": code, "group": "guard"});
+            let head = ResponseHead {
+                status,
+                headers: Vec::new(),
+                body: json.to_string().into_bytes(),
+                has_chunks: false,
+            };
+            assert_eq!(was_held_back(&head), is_sent_again, "{status} {code}");
         }
     }
 

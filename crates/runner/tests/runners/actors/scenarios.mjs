@@ -219,6 +219,19 @@ export async function buildActors({ actor, queue, UserError, load }) {
 		},
 	});
 
+	const trader = actor({
+		state: { coins: 0 },
+		actions: {
+			add: (c, coins) => (c.state.coins += coins),
+			async pay(c, to, ms) {
+				c.state.coins--;
+				await delay(ms);
+				await c.client().trader.getOrCreate([to]).add(1);
+				return process.pid;
+			},
+		},
+	});
+
 	const diaries = { awakeDiary: diary({ noSleep: true }), sleepyDiary: diary({ sleepTimeout: 100 }) };
-	return { counter, ledger, alarm, hibernator, table, journey, streams, fragile, worker, ...diaries };
+	return { counter, ledger, alarm, hibernator, table, journey, streams, fragile, worker, trader, ...diaries };
 }

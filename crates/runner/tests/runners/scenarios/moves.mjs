@@ -94,6 +94,24 @@ const scenarios = {
 		return `${[...jobs.values()].flat().length} jobs`;
 	},
 
+	async "actors that await each other move without a failed call"(t) {
+		const { cluster } = t;
+		await cluster.untilRunners(0);
+		const old = await t.runner(1);
+		const keys = [unique(), unique()];
+		await cluster.gateway.call("trader", keys[0], "pay", keys[1], 0);
+		const next = await t.runner(2);
+		// The payments overlap, so each actor has some open when it begins to hold calls back.
+		const pay = async (from, to, ms) => {
+			let pid;
+			while (pid !== next.process.pid) pid = await cluster.gateway.call("trader", from, "pay", to, ms);
+		};
+		const payments = [450, 550, 700, 800].flatMap((ms) => [pay(keys[0], keys[1], ms), pay(keys[1], keys[0], ms)]);
+		await Promise.all([...payments, cluster.command("runners", "drain", old.key)]);
+		const coins = await Promise.all(keys.map((key) => cluster.gateway.call("trader", key, "add", 0)));
+		assert.equal(coins[0] + coins[1], 0, "the sum of the coins");
+	},
+
 	"`runners drain` fails no call": (t) =>
 		takeOver(t, {
 			async move(old) {
