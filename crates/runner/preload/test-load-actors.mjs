@@ -37,6 +37,9 @@ const trading = actor({
   },
 });
 
+/** It has the name of an action of `trading`, but no actor calls it. */
+const shopping = actor({ actions: { read: () => 0, forward: (c) => c.client().trading.getOrCreate(c.key).add() } });
+
 /** The preload drops only a call that has waited so long. */
 const WAIT_MIN_MS = 1000;
 
@@ -67,4 +70,4 @@ const ordering = actor({
   },
 });
 
-export const loadActors = { working: working({}), hurried: working({ actionTimeout: 1500 }), graceless: working({ sleepGracePeriod: 300 }), ordering, trading };
+export const loadActors = { working: working({}), hurried: working({ actionTimeout: 1500 }), graceless: working({ sleepGracePeriod: 300 }), ordering, trading, shopping };

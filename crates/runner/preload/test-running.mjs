@@ -6,6 +6,11 @@ import { EARLY_MS, connect, ignore, letProceed, open, reaches } from "./test-cli
 import { PORT, PRELOAD, client, connectRunner, kill } from "./test-harness.mjs";
 
 const inspect = (id, path) => fetch(`http://127.0.0.1:${PORT}/gateway/${id}/inspector/${path}`);
+/** Asks as a node does before a move, and waits until a call is late. */
+async function announceMove(handle) {
+  await fetch(`http://127.0.0.1:${PORT}/gateway/${await handle.resolve()}/inspector/clinch-running`, { headers: { "x-clinch-cause": `${Date.now()}` } });
+  await delay(2 * EARLY_MS);
+}
 /** The age of the oldest work, as a node asks for it. */
 const ageOf = async (id) => (await inspect(id, "clinch-running")).text();
 
@@ -32,11 +37,18 @@ export const runningWork = {
     const { conn } = await connect(handle);
     letProceed(key);
     await conn.pay(payee, key);
-    await fetch(`http://127.0.0.1:${PORT}/gateway/${await handle.resolve()}/inspector/clinch-running`, { headers: { "x-clinch-cause": `${Date.now()}` } });
-    await delay(2 * EARLY_MS);
+    await announceMove(handle);
     assert.equal(await conn.add(), 1);
     await assert.rejects(conn.pay(payee, key), { code: "restarting" }).finally(() => conn.dispose());
     assert.equal(await client.trading.getOrCreate([payee]).add(), 2);
+  },
+
+  async "an actor that no actor calls serves its connections until it moves"(key) {
+    const handle = client.shopping.getOrCreate([key]);
+    const { conn } = await connect(handle);
+    await conn.forward();
+    await announceMove(handle);
+    assert.equal(await conn.forward().finally(() => conn.dispose()), 2);
   },
 
   async "work that a stop cuts off counts as a failure"(key) {

@@ -7,10 +7,9 @@
 import { unescape } from "node:querystring";
 import { setTimeout as delay } from "node:timers/promises";
 import { notBegun } from "./errors.mjs";
-import { gateOf } from "./ownership.mjs";
+import { gateOf, openGates } from "./ownership.mjs";
 import { isAborted } from "./receipts.mjs";
 import { CAUSE, causeIn } from "./traces.mjs";
-import { atEnd } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Handler } from "./handler.mjs" */
 /** @import { Callback, Native } from "./wrap.mjs" */
@@ -21,11 +20,13 @@ const [HOLD_MS, LOOK_MS] = [10_000, 20];
 const SLACK_MS = 1000;
 /** The time for the node to learn of the shutdown, so that it sends a refused call to the next generation. */
 const NOTICE_MS = 100;
+/** Calls are refused for this long while RivetKit stops its actors. Those of RivetKit 2 may serve for minutes more, if their pool says so. */
+const STOP_MS = 2000;
 
-/** @type {Set<string>} The names of the actions that have called an actor, and perhaps `onRequest`. Only these are held back. */
-const callers = new Set();
-/** @type {Map<string, number>} By name, how many run. */
-const counts = new Map();
+/** @type {Map<string, Set<string>>} By type, the actions that have called an actor, and perhaps `onRequest`. Only these are held back. */
+const callers = new Map();
+/** @type {Set<string>} The types that an actor has called. No other is part of a circle, so its connections and firings are left alone. */
+const callees = new Set();
 /** @type {WeakMap<Gate, Map<string, number>>} By name, the HTTP calls that are admitted. Their actions do not get the headers. */
 const admitted = new WeakMap();
 /** @type {WeakMap<Gate, number>} For the actors that are about to move, when the node has first said so. */
@@ -33,19 +34,24 @@ const finishing = new WeakMap();
 /** @type {{ lastCause: number, ended: Promise<unknown> } | undefined} */
 let hold;
 
+/** @type {(gate: Gate) => string} */
+const typeOf = (gate) => gate.identity.name();
+/** @type {(gate: Gate, name: string) => boolean} */
+const isCaller = (gate, name) => callers.get(typeOf(gate))?.has(name) === true;
+
 /**
  * Tells the callee when the work has begun that awaits this call. No stop waits for the end of `run`, so each of its calls is new work.
  * @param {Headers} headers
  * @param {Handler} handler
  */
-export function passCause(headers, { isRunning, isLasting, kind, what, cause, began }) {
+export function passCause(headers, { gate, isRunning, isLasting, kind, what, cause, began }) {
   headers.set(CAUSE, `${isRunning && !isLasting ? (cause ?? began) : Date.now()}`);
-  if (isRunning && (kind === "call" || kind === "schedule")) callers.add(what);
+  if (isRunning && (kind === "call" || kind === "schedule")) callers.set(typeOf(gate), (callers.get(typeOf(gate)) ?? new Set()).add(what));
 }
 
-/** @type {(name: string, headers?: Native) => Promise<never> | undefined} */
-function refusalOf(name, headers) {
-  if (!hold || !callers.has(name) || (causeIn(headers) ?? Infinity) <= hold.lastCause) return undefined;
+/** @type {(headers?: Native) => Promise<never> | undefined} */
+function refusalOf(headers) {
+  if (!hold || (causeIn(headers) ?? Infinity) <= hold.lastCause) return undefined;
   return hold.ended.then(() => Promise.reject(notBegun(Boolean(headers))));
 }
 
@@ -67,22 +73,18 @@ function lateRefusalOf(gate) {
 /** @type {(counted: Map<string, number>, name: string, step: number) => void} */
 const add = (counted, name, step) => void counted.set(name, (counted.get(name) ?? 0) + step);
 
-/** @type {(name: string, callback: Callback) => Callback} */
-const counting = (name, callback) => (error, payload) => {
-  add(counts, name, 1);
-  return atEnd(callback(error, payload), () => add(counts, name, -1));
-};
-
 /** @param {Native} callbacks Those of one actor definition, with all other wrappers. */
 export function holdLateCalls(callbacks) {
   const { actions, onBeforeConnect, onRequest } = callbacks;
   /** @type {Callback} */
   callbacks.onBeforeConnect = (error, payload) => {
-    const path = callers.size > 0 && /^\/action\/([^?]*)/.exec(payload?.request?.uri ?? "")?.[1];
+    if (!payload?.request) return onBeforeConnect(error, payload);
+    const [gate, { uri, headers }] = [gateOf(payload.ctx), payload.request];
+    if (causeIn(headers)) callees.add(typeOf(gate));
+    const path = callers.size > 0 && /^\/action\/([^?]*)/.exec(uri)?.[1];
     const name = path && unescape(path);
-    if (!name || !callers.has(name)) return onBeforeConnect(error, payload);
-    return refusalOf(name, payload.request.headers) ?? onBeforeConnect(error, payload).then((/** @type {unknown} */ result) => {
-      const gate = gateOf(payload.ctx);
+    if (!name || !isCaller(gate, name)) return onBeforeConnect(error, payload);
+    return refusalOf(headers) ?? onBeforeConnect(error, payload).then((/** @type {unknown} */ result) => {
       const ofActor = admitted.get(gate) ?? new Map();
       admitted.set(gate, ofActor);
       add(ofActor, name, 1);
@@ -90,39 +92,46 @@ export function holdLateCalls(callbacks) {
     });
   };
   for (const name of Object.keys(actions)) {
-    const action = counting(name, actions[name]);
+    const action = actions[name];
     /** @type {Callback} */
     actions[name] = (error, payload) => {
-      if (!payload?.ctx || !callers.has(name)) return action(error, payload);
-      const gate = gateOf(payload.ctx);
+      const gate = payload?.ctx && gateOf(payload.ctx);
+      if (!gate || !isCaller(gate, name)) return action(error, payload);
       const ofActor = payload.scheduledFire ? undefined : admitted.get(gate);
-      if (!ofActor?.get(name)) return refusalOf(name) ?? lateRefusalOf(gate) ?? action(error, payload);
-      add(ofActor, name, -1);
+      if (ofActor?.get(name)) add(ofActor, name, -1);
+      else if (callees.has(typeOf(gate))) return refusalOf() ?? lateRefusalOf(gate) ?? action(error, payload);
       return action(error, payload);
     };
   }
-  const request = counting("onRequest", onRequest);
   /** @type {Callback} */
   const holding = (error, payload) => {
     if (!payload?.request || payload.request.uri.startsWith("/inspector/")) return onRequest(error, payload);
-    return refusalOf("onRequest", payload.request.headers) ?? request(error, payload);
+    return (isCaller(gateOf(payload.ctx), "onRequest") && refusalOf(payload.request.headers)) || onRequest(error, payload);
   };
   callbacks.onRequest &&= holding;
 }
+
+/** @type {(gate: Gate) => boolean} */
+const hasRequest = (gate) => Boolean(gate.ctx) && isCaller(gate, "onRequest") && [...gate.handlers].some(({ what }) => what === "onRequest");
 
 /**
  * Holds back new work that calls actors, and waits for the end of the other.
  * @template T
  * @param {() => T} shutDown
+ * @param {() => { gate: Gate, what: string, began: number }[]} running The work that is not past its timeout.
  */
-export async function afterLastCalls(shutDown) {
+export async function afterLastCalls(shutDown, running) {
   if (callers.size === 0) return shutDown();
-  const deadline = performance.now() + HOLD_MS;
+  const start = performance.now();
+  // Connections keep bringing new work to a type that no actor calls.
+  const isBusy = () => [...openGates.values()].flat().some(hasRequest) ||
+    running().some(({ gate, what, began }) => isCaller(gate, what) && (began <= start + LOOK_MS || callees.has(typeOf(gate))));
   const idle = (async () => {
     do await delay(LOOK_MS);
-    while (performance.now() < deadline && [...callers].some((name) => counts.get(name)));
+    while (performance.now() < start + HOLD_MS && isBusy());
   })();
-  hold = { lastCause: Date.now() + SLACK_MS, ended: idle.then(() => delay(NOTICE_MS)).then(() => (hold = undefined)) };
+  hold = { lastCause: Date.now() + SLACK_MS, ended: idle.then(() => delay(NOTICE_MS)) };
   await idle;
+  setTimeout(() => (hold = undefined), STOP_MS).unref();
   return shutDown();
 }

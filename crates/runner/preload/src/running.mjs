@@ -90,6 +90,6 @@ export function wrapRunningWork({ ActorContext, CoreRegistry }) {
     const last = performance.now() + LATER_WORK_MS;
     const isBusy = () => [...running.keys()].some((gate) => workOf(gate)[0]?.began <= last);
     while (isBusy()) await delay(LOOK_MS);
-    return afterLastCalls(call);
+    return afterLastCalls(call, () => [...running.keys()].flatMap((gate) => workOf(gate).map((work) => ({ gate, ...work }))));
   });
 }
