@@ -74,6 +74,20 @@ export const faultActors = {
       read: (c) => c.state.count,
     },
   }),
+  forwarding: actor({
+    state: { count: 0 },
+    onRequest(c, request) {
+      c.state.count++;
+      const { status, chunks, headers, isEndless } = JSON.parse(decodeURIComponent(request.headers.get("x-answer")));
+      if (!chunks) return c.client().forwarding.getForId("0".repeat(31) + "1").fetch("/");
+      const start = (stream) => {
+        for (const chunk of chunks) stream.enqueue(Buffer.from(chunk, "latin1"));
+        if (!isEndless) stream.close();
+      };
+      return new Response(new ReadableStream({ start }), { status, headers });
+    },
+    actions: { read: (c) => c.state.count },
+  }),
   tallying: actor({
     state: { count: 0 },
     queues: { jobs: queue() },

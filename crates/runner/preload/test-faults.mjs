@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
 import { EARLY_MS, ignore, letProceed, open, rawSocket, reaches, staysAt } from "./test-clients.mjs";
-import { PORT, PRELOAD, client, line, relay, startRunner } from "./test-harness.mjs";
+import { PORT, PRELOAD, VERSION, client, line, relay, startRunner } from "./test-harness.mjs";
 
 /** Waits until the node lists a failure of the actor with each of these texts. Returns all that it lists. */
 export async function failuresWith(id, ...texts) {
@@ -36,6 +36,42 @@ export const faults = {
     assert.ok(!(await handle.fetch("/")).ok);
     assert.equal(await handle.read(), 2);
     await failuresWith(await handle.resolve(), "there is no actor");
+  },
+  async "a request that returns the error response of another is not sent again"(key) {
+    const handle = client.forwarding.getOrCreate([key]);
+    let count = 0;
+    const answer = (fields, to = handle) => (count++, to.fetch("/", { headers: { "x-answer": encodeURIComponent(JSON.stringify(fields)) } }));
+    const textOf = async (response) => Buffer.from(await response.arrayBuffer()).toString("latin1");
+    assert.match(await textOf(await answer({})), /called_not_found/);
+    const json = (group, code) => JSON.stringify({ group, code, message: "" });
+    const bare = (group, code) => `\x04\0\x05${group}${String.fromCharCode(code.length)}${code}\0\0\0`;
+    const cbor = (group, code) => `\xa3egroupe${group}dcode${String.fromCharCode(...(code.length < 24 ? [0x60 + code.length] : [0x78, code.length]))}${code}gmessage\x60`;
+    for (const encode of [json, bare, cbor]) {
+      for (const [status, group, code, prefix] of [
+        [404, "actor", "not_found", "called_"],
+        [500, "actor", "dropped_reply", "called_"],
+        [503, "guard", "actor_ready_timeout", "called_"],
+        [503, "guard", "actor_stopped_while_waiting", "called_"],
+        [503, "guard", "service_unavailable", ""],
+        [404, "users", "not_found", ""],
+        [200, "actor", "not_found", ""],
+      ]) {
+        const chunks = [...encode(group, code)];
+        const headers = { "content-length": `${chunks.length}`, "content-type": `application/${encode === json ? "json" : "octet-stream"}` };
+        const response = await answer({ status, chunks, headers });
+        assert.deepEqual([response.status, await textOf(response)], [status, encode(group, prefix + code)]);
+      }
+    }
+    const refused = await answer({ status: 503, chunks: ["no"], headers: { "x-rivet-error": "envoy.actor_not_found" } });
+    assert.equal(await refused.text(), "no");
+    // RivetKit 2.3.11 cannot stream, and a handle by key reads each failure to its end.
+    for (const chunk of VERSION === "2.3.11" ? [] : ["data: 1\n\n", '{"line":1}\n{"line":2}\n']) {
+      const { body } = await answer({ status: 500, chunks: [chunk], isEndless: true }, client.forwarding.getForId(await handle.resolve()));
+      const reader = body.getReader();
+      assert.equal(Buffer.from((await reader.read()).value).toString(), chunk);
+      await reader.cancel();
+    }
+    assert.equal(await handle.read(), count);
   },
   async "a call that a stop cuts off is not sent again"(key) {
     const handle = client.paying.getOrCreate([key]);
