@@ -416,8 +416,12 @@ pub trait Backend: std::any::Any + Send + Sync {
         Box::pin(std::future::pending())
     }
 
-    /// Waits until the inspector tokens that are valid now are revoked.
-    fn until_inspectors_are_refused(&self) -> BoxFuture<'static, ActorError> {
+    /// Waits until this inspector token no longer opens this actor.
+    fn until_inspector_is_refused(
+        &self,
+        _actor: ActorId,
+        _token: [u8; 32],
+    ) -> BoxFuture<'static, ActorError> {
         Box::pin(std::future::pending())
     }
 
@@ -449,12 +453,16 @@ pub trait Backend: std::any::Any + Send + Sync {
         None
     }
 
-    /// The token that opens the inspector of this actor and nothing else. It is the same at every gateway while the
-    /// actor exists. The actor need not exist.
+    /// The token that opens the inspector of this actor and nothing else. It is valid where and while the
+    /// token `by` is, which has fetched it. The actor need not exist.
     ///
     /// # Errors
     /// `guard.service_unavailable` when the cluster cannot make one now.
-    fn inspector_token(&self, actor: ActorId) -> BoxFuture<'_, Result<[u8; 32], ActorError>>;
+    fn inspector_token<'a>(
+        &'a self,
+        actor: ActorId,
+        by: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<[u8; 32], ActorError>>;
 
     /// Whether this is that token. The comparison takes constant time.
     fn opens_inspector(&self, actor: ActorId, token: &[u8; 32]) -> bool;

@@ -25,7 +25,7 @@ use crate::hosted::counting::SocketCalls;
 use crate::hosted::{Hosted, headers_for, inspector_token, path_of};
 use crate::http::address::Who;
 use crate::lapse::{self, Lapse};
-use crate::routes::inspector::is_own_token;
+use crate::routes::inspector::own_token;
 use crate::state::{ConnectionContext, Gateway};
 
 /// How long the actor may take to accept a client, with its start and the wait for a runner.
@@ -163,10 +163,12 @@ fn lapse_of(gateway: &Gateway, headers: &HeaderMap, opening: &Opening) -> Lapse 
         .inspector_token
         .as_deref()
         .or_else(|| bearer(headers));
-    match opening.address.who {
-        Who::Id(id) if is_own_token(gateway, id, token) => gateway.backend.until_inspectors_are_refused(),
-        Who::Id(_) | Who::Key { .. } => gateway.backend.until_refused(token, None),
+    if let Who::Id(id) = opening.address.who
+        && let Some(own) = own_token(gateway, id, token)
+    {
+        return gateway.backend.until_inspector_is_refused(id, own);
     }
+    gateway.backend.until_refused(token, None)
 }
 
 fn is_unavailable(error: &clinch_types::CallError) -> bool {

@@ -525,7 +525,11 @@ impl Backend for Memory {
         }
     }
 
-    fn inspector_token(&self, actor: ActorId) -> BoxFuture<'_, Result<[u8; 32], ActorError>> {
+    fn inspector_token<'a>(
+        &'a self,
+        actor: ActorId,
+        _: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<[u8; 32], ActorError>> {
         Box::pin(async move { Ok(token_of(actor)) })
     }
 

@@ -17,6 +17,7 @@ use clinch_types::{ActorError, Clock, WallMs, code, group, planted};
 use subtle::ConstantTimeEq;
 use tokio::sync::watch;
 
+use super::inspector_tokens::Fetcher;
 use super::scoped::claims::{Claims, Issuer};
 use crate::config::tokens::{TokenConfig, TokenKind};
 
@@ -282,7 +283,7 @@ impl Tokens {
 
     /// Waits until a token no longer has its rights, or a namespace is removed. Returns the error for its holder.
     pub(crate) async fn until_refused(self, token: Option<String>, namespace: Option<String>) -> ActorError {
-        let (mut changes, mut first) = (self.0.changes.subscribe(), None);
+        let (mut changes, mut first) = (self.changes(), None);
         let is_closed = || {
             self.state()
                 .zip(namespace.as_ref())
@@ -322,27 +323,64 @@ impl Tokens {
                     Ok(_) | Err(_) => return refused("the token is not valid any more"),
                 },
             };
-            let left = expires.map(|end| Duration::from_millis(end.0.saturating_sub(self.0.clock.wall().0)));
-            // `self` has the sender, so there is no error.
-            match left {
-                Some(left) => drop(tokio::time::timeout(left.min(LOOK_MAX), changes.changed()).await),
-                None => drop(changes.changed().await),
-            }
+            self.until_change(&mut changes, expires).await;
         }
     }
 
-    /// Waits until the secret of the inspector tokens has changed.
-    pub(crate) async fn until_inspectors_are_refused(self, secret: Option<[u8; 32]>) -> ActorError {
-        let mut changes = self.0.changes.subscribe();
-        while self
-            .state()
-            .and_then(|state| Some(state.inspector_secret?.secret))
-            == secret
-        {
-            // As above.
-            drop(changes.changed().await);
+    /// Fires when a token may have lost its rights, or a namespace is removed.
+    pub(super) fn changes(&self) -> watch::Receiver<()> {
+        self.0.changes.subscribe()
+    }
+
+    /// Waits until a token with this end must be checked again.
+    pub(super) async fn until_change(&self, changes: &mut watch::Receiver<()>, expires: Option<WallMs>) {
+        let left = expires.map(|end| Duration::from_millis(end.0.saturating_sub(self.0.clock.wall().0)));
+        // `self` has the sender, so there is no error.
+        match left {
+            Some(left) => drop(tokio::time::timeout(left.min(LOOK_MAX), changes.changed()).await),
+            None => drop(changes.changed().await),
         }
-        refused("the inspector token was revoked")
+    }
+
+    /// The holder of a token as the fetcher of inspector tokens.
+    pub(super) fn as_fetcher(&self, token: Option<&str>) -> Result<Fetcher, ActorError> {
+        let found = self.find(token, |valid| Fetcher {
+            id: match valid.name {
+                Name::InFile(_) => 0,
+                Name::Id(id) => u64::from_str_radix(id, 16).unwrap_or_default(),
+            },
+            hash: hash_of(token.unwrap_or_default()),
+            namespace: valid.namespace.map(str::to_owned),
+            expires: valid.expires,
+        });
+        Ok(found?.unwrap_or_default())
+    }
+
+    /// Who may fetch inspector tokens at this node now, among the tokens of the file and the cluster token with this id.
+    pub(super) fn fetchers(&self, state: &ClusterState, id: u64) -> Vec<Fetcher> {
+        if !self.are_required() && !self.is_closed(state) {
+            return vec![Fetcher::default()];
+        }
+        let file = self.0.file.load();
+        let of_file = file.iter().filter(|known| known.kind.allows(Scope::Secret));
+        let mut all = Vec::from_iter(of_file.map(|known| Fetcher {
+            id: 0,
+            hash: known.sha256.0,
+            namespace: known.namespace.clone(),
+            expires: None,
+        }));
+        // The rights of a cluster token never change.
+        if let Some(known) = state.access.tokens.get(&format!("{id:016x}"))
+            && !known.has_expired(self.0.clock.wall())
+        {
+            all.push(Fetcher {
+                id,
+                hash: known.hash,
+                namespace: known.namespace.clone(),
+                expires: known.expires,
+            });
+        }
+        all
     }
 
     /// Looks at a token. `None` if the gateway is open. A scoped token is refused, also by an open gateway.

@@ -1,46 +1,74 @@
 //! Inspector tokens: each gives access to the inspector of one actor, and to nothing else.
 //!
-//! Invariant: a token is derived from the actor's id and a secret in the cluster state. So it is the same at every
-//! gateway, at every owner and after every restart. Tokens of other actors cannot be derived from it.
+//! Invariant: a token is derived from the actor's id, the token that has fetched it, and a secret in the cluster state.
+//! It is valid only where and while its fetcher is. No other token can be derived from it.
 //! Not here: how the cluster state stores the secret (`membership`), the text form of a token (gateway).
 
 use std::time::Duration;
 
 use clinch_membership::Command;
-use clinch_types::{ActorError, ActorId, code, group};
+use clinch_types::{ActorError, ActorId, WallMs, code, group};
 use ring::hmac;
+use subtle::ConstantTimeEq as _;
 
 use super::NodeBackend;
+use super::auth::{Tokens, refused};
 
 /// Timeout for the creation of the secret.
 const SECRET_MAX: Duration = Duration::from_secs(10);
 /// Prefix of the signed data. It names the purpose, so that the secret can safely be used for other purposes, too.
-const PURPOSE: &[u8] = b"clinch inspector token 1\0";
+const PURPOSE: &[u8] = b"clinch inspector token 2\0";
 
-fn signed(actor: ActorId) -> Vec<u8> {
-    [PURPOSE, actor.as_bytes()].concat()
+/// A token that may fetch inspector tokens. The default stands for anybody at an open gateway.
+#[derive(Default)]
+pub(super) struct Fetcher {
+    /// The id of a cluster token, and 0 for others.
+    pub(super) id: u64,
+    pub(super) hash: [u8; 32],
+    /// A reload can change that of a file token.
+    pub(super) namespace: Option<String>,
+    pub(super) expires: Option<WallMs>,
 }
 
-fn key(secret: &[u8; 32]) -> hmac::Key {
-    hmac::Key::new(hmac::HMAC_SHA256, secret)
+/// The id of the fetcher, by which a check finds it, and the first 24 bytes of the HMAC.
+fn derive(secret: &[u8; 32], actor: ActorId, fetcher: &Fetcher) -> [u8; 32] {
+    let mut signed = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, secret));
+    signed.update(PURPOSE);
+    signed.update(actor.as_bytes());
+    signed.update(&fetcher.hash);
+    signed.update(fetcher.namespace.as_deref().unwrap_or_default().as_bytes());
+    let mut token = [0; 32];
+    token[..8].copy_from_slice(&fetcher.id.to_be_bytes());
+    token[8..].copy_from_slice(&signed.sign().as_ref()[..24]);
+    token
 }
 
-fn token(secret: &[u8; 32], actor: ActorId) -> [u8; 32] {
-    let tag = hmac::sign(&key(secret), &signed(actor));
-    tag.as_ref().try_into().expect("SHA-256 has 32 bytes")
+/// The fetcher of `token`, if that opens this actor now. Compares in constant time.
+pub(super) fn fetcher_of(tokens: &Tokens, actor: ActorId, token: &[u8; 32]) -> Option<Fetcher> {
+    // Only a recent state: an older one may have a secret that was revoked.
+    let state = tokens.state()?;
+    let secret = state.inspector_secret?.secret;
+    let id = u64::from_be_bytes(*token.first_chunk()?);
+    let mut fetchers = tokens.fetchers(&state, id).into_iter();
+    fetchers.find(|fetcher| derive(&secret, actor, fetcher).ct_eq(token).into())
 }
 
-/// Compares the token in constant time.
-fn is_token(secret: &[u8; 32], actor: ActorId, token: &[u8; 32]) -> bool {
-    hmac::verify(&key(secret), &signed(actor), token).is_ok()
+/// Waits until `token` no longer opens this actor. Returns the error for its holder.
+pub(super) async fn until_refused(tokens: Tokens, actor: ActorId, token: [u8; 32]) -> ActorError {
+    let mut changes = tokens.changes();
+    while let Some(fetcher) = fetcher_of(&tokens, actor, &token) {
+        tokens.until_change(&mut changes, fetcher.expires).await;
+    }
+    refused("the inspector token was revoked")
 }
 
 impl NodeBackend {
-    /// The token of an actor. The actor does not have to exist.
+    /// The token of an actor, for the holder of the token `by`. The actor does not have to exist.
     ///
     /// # Errors
-    /// `guard.service_unavailable` when the cluster has no secret yet and cannot create one now.
-    pub(crate) async fn token_of(&self, actor: ActorId) -> Result<[u8; 32], ActorError> {
+    /// `guard.service_unavailable` when the cluster has no secret yet and cannot create one now. Also fails if `by` is not valid.
+    pub(crate) async fn token_of(&self, actor: ActorId, by: Option<&str>) -> Result<[u8; 32], ActorError> {
+        let fetcher = self.tokens.as_fetcher(by)?;
         let unavailable = |why: &dyn std::fmt::Display| {
             let message = format!("the cluster has no secret for inspector tokens yet: {why}");
             ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, message)
@@ -62,20 +90,10 @@ impl NodeBackend {
         }
         let secret = self.inspector_secret();
         let secret = secret.ok_or_else(|| unavailable(&"it was removed"))?;
-        Ok(token(&secret, actor))
+        Ok(derive(&secret, actor, &fetcher))
     }
 
-    /// Whether `token` is the token of this actor.
-    pub(crate) fn opens(&self, actor: ActorId, token: &[u8; 32]) -> bool {
-        // An older state may have a secret that was revoked.
-        let secret = self
-            .tokens
-            .state()
-            .and_then(|state| Some(state.inspector_secret?.secret));
-        secret.is_some_and(|secret| is_token(&secret, actor, token))
-    }
-
-    pub(super) fn inspector_secret(&self) -> Option<[u8; 32]> {
+    fn inspector_secret(&self) -> Option<[u8; 32]> {
         Some(self.control.state()?.inspector_secret?.secret)
     }
 }
@@ -86,19 +104,25 @@ mod tests {
     use clinch_types::{RegionId, Slot};
 
     #[test]
-    fn a_token_is_of_one_actor_and_one_secret_and_never_changes() {
+    fn a_token_is_of_one_actor_one_fetcher_and_one_secret_and_never_changes() {
         let actor = |number| ActorId::new(RegionId(0), Slot(3), number);
-        let made = token(&[1; 32], actor(9));
+        let by = |hash, namespace: Option<&str>| Fetcher {
+            id: 7,
+            hash: [hash; 32],
+            namespace: namespace.map(str::to_owned),
+            expires: None,
+        };
+        let made = derive(&[1; 32], actor(9), &by(5, None));
         let hex = data_encoding::HEXLOWER.encode(&made);
         assert_eq!(hex, GOLDEN, "users have stored tokens, so they must not change");
-        assert!(is_token(&[1; 32], actor(9), &made));
-        assert!(!is_token(&[1; 32], actor(8), &made));
-        assert!(!is_token(&[2; 32], actor(9), &made));
-        for at in [0, 31] {
-            let mut wrong = made;
-            wrong[at] ^= 1;
-            assert!(!is_token(&[1; 32], actor(9), &wrong));
+        for other in [
+            derive(&[1; 32], actor(8), &by(5, None)),
+            derive(&[2; 32], actor(9), &by(5, None)),
+            derive(&[1; 32], actor(9), &by(6, None)),
+            derive(&[1; 32], actor(9), &by(5, Some("shop"))),
+        ] {
+            assert_ne!(made, other);
         }
     }
-    const GOLDEN: &str = "45e887f2909f9225ad9513ec4cafa93c82b75c1a4a7444836785b1c1fffb5767";
+    const GOLDEN: &str = "000000000000000773aaac3842fca26ad97430d897cd030aa1a52cc032bbbbe9";
 }

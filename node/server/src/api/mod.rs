@@ -425,12 +425,8 @@ impl Backend for NodeBackend {
         Box::pin(self.tokens.clone().until_refused(token, namespace))
     }
 
-    fn until_inspectors_are_refused(&self) -> BoxFuture<'static, ActorError> {
-        Box::pin(
-            self.tokens
-                .clone()
-                .until_inspectors_are_refused(self.inspector_secret()),
-        )
+    fn until_inspector_is_refused(&self, actor: ActorId, token: [u8; 32]) -> BoxFuture<'static, ActorError> {
+        Box::pin(inspector_tokens::until_refused(self.tokens.clone(), actor, token))
     }
 
     fn administer(&self, request: AccessRequest) -> BoxFuture<'_, Result<Value, ActorError>> {
@@ -441,12 +437,16 @@ impl Backend for NodeBackend {
         self.reload.origins.load_full()
     }
 
-    fn inspector_token(&self, actor: ActorId) -> BoxFuture<'_, Result<[u8; 32], ActorError>> {
-        Box::pin(self.token_of(actor))
+    fn inspector_token<'a>(
+        &'a self,
+        actor: ActorId,
+        by: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<[u8; 32], ActorError>> {
+        Box::pin(self.token_of(actor, by))
     }
 
     fn opens_inspector(&self, actor: ActorId, token: &[u8; 32]) -> bool {
-        self.opens(actor, token)
+        inspector_tokens::fetcher_of(&self.tokens, actor, token).is_some()
     }
 
     fn ready(&self) -> Result<(), String> {

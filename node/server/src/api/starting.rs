@@ -74,7 +74,11 @@ impl Backend for Starting {
         self.refuse()
     }
 
-    fn inspector_token(&self, _: ActorId) -> BoxFuture<'_, Result<[u8; 32], ActorError>> {
+    fn inspector_token<'a>(
+        &'a self,
+        _: ActorId,
+        _: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<[u8; 32], ActorError>> {
         self.refuse()
     }
 

@@ -277,15 +277,15 @@ fn token_is_for_the_default_namespace_unless_it_asks_for_all() {
 }
 
 #[test]
-fn inspector_tokens_are_revoked_together_and_are_not_listed() {
+fn inspector_tokens_end_with_their_fetcher_or_together_and_are_not_listed() {
     let nodes = Nodes::new();
     let node = start(&nodes, 1, &file_token("admin", "sesame"));
     let admin = User::new(nodes.gateway(1), "sesame");
     admin.increment("default");
     let (_, found) = admin.request("GET", "/actors?namespace=default&name=counter", "");
     let id = found["actors"][0]["actor_id"].as_str().unwrap();
-    let inspector = || {
-        let (_, token) = admin.request("GET", &format!("/actors/{id}/kv/keys/Aw==?namespace=default"), "");
+    let inspector = |by: &User| {
+        let (_, token) = by.request("GET", &format!("/actors/{id}/kv/keys/Aw==?namespace=default"), "");
         let token = base64::prelude::BASE64_STANDARD.decode(token["value"].as_str().unwrap());
         User::new(nodes.gateway(1), &String::from_utf8(token.unwrap()).unwrap())
     };
@@ -297,7 +297,7 @@ fn inspector_tokens_are_revoked_together_and_are_not_listed() {
         )
         .0
     };
-    let old = inspector();
+    let old = inspector(&admin);
     assert_eq!(act(&old), 200);
     wait_until("the call is in the log", || {
         node[0].stderr().contains("who=\"inspector token\"").then_some(())
@@ -309,7 +309,18 @@ fn inspector_tokens_are_revoked_together_and_are_not_listed() {
             .contains("16 hexadecimal digits")
     );
     admin.run("tokens revoke --inspectors");
-    assert_eq!((act(&old), act(&inspector())), (401, 200));
+    let new = inspector(&admin);
+    assert_eq!((act(&old), act(&new)), (401, 200));
+
+    let create = |options: &str| User::new(nodes.gateway(1), &admin.run(&format!("tokens create {options}")));
+    let (leaked, operator) = (create("--kind secret"), create("--kind admin"));
+    let fetched = [inspector(&leaked), new, inspector(&operator)];
+    assert_eq!(fetched.each_ref().map(act), [200, 200, 200]);
+    operator.run(&format!("tokens revoke {}", leaked.token));
+    assert_eq!(fetched.each_ref().map(act), [401, 200, 200]);
+    nodes.configure(1, &file_token("admin", "another"));
+    operator.run("reload");
+    assert_eq!(fetched.each_ref().map(act), [401, 401, 200]);
 }
 
 #[test]

@@ -38,7 +38,7 @@ pub(crate) async fn answer(gateway: &Gateway, request: &RouteRequest) -> Result<
         }
         [INSPECTOR_TOKEN] => Some(
             URL_SAFE_NO_PAD
-                .encode(gateway.backend.inspector_token(actor.id).await?)
+                .encode(gateway.backend.inspector_token(actor.id, request.token()).await?)
                 .into_bytes(),
         ),
         [INTERNAL, ..] => None,

@@ -170,10 +170,19 @@ fn admit(
     call::admit(gateway, headers, address.who, token.map(str::to_owned))
 }
 
-/// Whether a text is the inspector token of this actor.
+/// Whether a text is an inspector token of this actor.
 pub(crate) fn is_own_token(gateway: &Gateway, actor: clinch_types::ActorId, text: Option<&str>) -> bool {
-    let token: Option<[u8; 32]> = text.and_then(|text| URL_SAFE_NO_PAD.decode(text).ok()?.try_into().ok());
-    token.is_some_and(|token| gateway.backend.opens_inspector(actor, &token))
+    own_token(gateway, actor, text).is_some()
+}
+
+/// The bytes of a text that is an inspector token of this actor.
+pub(crate) fn own_token(
+    gateway: &Gateway,
+    actor: clinch_types::ActorId,
+    text: Option<&str>,
+) -> Option<[u8; 32]> {
+    let token: [u8; 32] = URL_SAFE_NO_PAD.decode(text?).ok()?.try_into().ok()?;
+    gateway.backend.opens_inspector(actor, &token).then_some(token)
 }
 
 fn only(request: &Request, method: &Method, allow: &'static str) -> Result<(), HttpError> {

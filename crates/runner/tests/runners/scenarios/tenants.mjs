@@ -184,11 +184,16 @@ const scenarios = {
 		assert.equal(await admin.call("counter", key, "increment", 7), 7, "the count");
 		const id = await admin.idOf("counter", key);
 		const client = await admin.must("POST", "/cluster/tokens", { kind: "publishable", allNamespaces: true });
-		const own = atob((await admin.must("GET", `/actors/${id}/kv/keys/Aw==?namespace=green`)).value);
+		const server = await admin.must("POST", "/cluster/tokens", { kind: "secret", namespace: "green" });
+		const inspect = async (gateway) => {
+			const own = atob((await gateway.must("GET", `/actors/${id}/kv/keys/Aw==?namespace=green`)).value);
+			return open(admin, `/gateway/${id}/inspector/connect`, { protocols: [`rivet_inspector_token.${own}`] });
+		};
 		const connect = (gateway) => open(gateway, `/gateway/${id}/connect`, { protocols: ["rivet_encoding.json"] });
 		for (const [revoked, socket] of [
 			[client.id, await connect(admin.with({ token: client.token }))],
-			["inspectors", await open(admin, `/gateway/${id}/inspector/connect`, { protocols: [`rivet_inspector_token.${own}`] })],
+			[server.id, await inspect(admin.with({ token: server.token }))],
+			["inspectors", await inspect(admin)],
 		]) {
 			assert.ok(!socket.closed, `the socket of ${revoked} is closed early`);
 			await admin.must("DELETE", `/cluster/tokens/${revoked}`);
