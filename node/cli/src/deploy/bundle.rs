@@ -228,6 +228,15 @@ impl Manifest {
             runner = text(&self.runner_sha256)
         )
     }
+
+    /// The configuration of a machine that has none. No later bundle changes the namespace of the runner token, which is the last table.
+    pub(super) fn first_config(&self, data_dir: &Path) -> String {
+        let mut config = self.config(data_dir);
+        if self.cluster.limits_runner_token {
+            config.push_str("namespace = \"default\"\n");
+        }
+        config
+    }
 }
 
 /// Applies the difference between two results of [`Manifest::config`] to a file that its operator may have edited.
@@ -267,5 +276,17 @@ mod tests {
         );
         assert!(updated(&old.replace("bootstrap", "# bootstrap"), &old, &new).is_err());
         assert!(Manifest::parse(&FORMAT_1.replace("format = 1", "format = 3")).is_err());
+    }
+
+    #[test]
+    fn runner_token_is_for_default_unless_its_folder_is_older() {
+        let last_token = |text: &str| {
+            let config = Manifest::parse(text).unwrap().first_config(Path::new("/data"));
+            config.parse::<toml::Table>().unwrap()["tokens"][1].clone()
+        };
+        assert_eq!(last_token(FORMAT_1).get("namespace"), None);
+        let token = last_token(&format!("{FORMAT_1}\nlimits-runner-token = true"));
+        assert_eq!(token["kind"].as_str(), Some("runner"));
+        assert_eq!(token["namespace"].as_str(), Some("default"));
     }
 }

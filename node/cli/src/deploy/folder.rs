@@ -38,6 +38,9 @@ pub(crate) struct Cluster {
     pub(super) first_nodes: u64,
     #[serde(default)]
     pub(super) await_restore: bool,
+    /// Whether its runner token is only for the namespace `default`. In the folders of releases before 0.2.0, it is for all.
+    #[serde(default)]
+    pub(super) limits_runner_token: bool,
     #[serde(default)]
     pub(super) backup: String,
     /// The names of the regions, in the order of their numbers. Empty if it has one without a name.

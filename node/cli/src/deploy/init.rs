@@ -189,6 +189,7 @@ fn open(dir: &Path, args: &Args) -> anyhow::Result<(Cluster, ClusterCa)> {
             regions: Vec::new(),
             stretch_ms: None,
             await_restore: args.await_restore,
+            limits_runner_token: true,
             backup: String::new(),
             nodes: Vec::new(),
         },

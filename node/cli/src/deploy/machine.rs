@@ -290,11 +290,10 @@ impl Machine {
 
     /// The configuration with the changes of a bundle.
     fn config_for(&self, manifest: &Manifest) -> anyhow::Result<String> {
-        let new = manifest.config(&self.data);
         match self.installed.as_ref().zip(read(&self.config)?) {
-            Some((old, file)) => updated(&file, &old.config(&self.data), &new)
+            Some((old, file)) => updated(&file, &old.config(&self.data), &manifest.config(&self.data))
                 .with_context(|| self.config.display().to_string()),
-            None => Ok(new),
+            None => Ok(manifest.first_config(&self.data)),
         }
     }
 
