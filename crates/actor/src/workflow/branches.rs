@@ -165,7 +165,6 @@ where
     match rounds.await {
         Ok(()) => repeat.result().await,
         Err(error) => {
-            run.state().note_failed_loop(&repeat.path);
             repeat.end();
             Err(error)
         }

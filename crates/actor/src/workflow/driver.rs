@@ -12,7 +12,7 @@ use clinch_types::{Reaction, WallMs, code, group, planted};
 
 use super::control::{self, BUSY_AHEAD, PARKED_AHEAD};
 use super::operations::bounded;
-use super::records::{self, Failure, Head, History, Phase, Record};
+use super::records::{self, Failure, Head, History, Phase, Record, shortened, shown};
 use super::replay::{Execution, Output};
 use super::run::{Change, Receipt, Run, Wait};
 use super::runs::Slot;
@@ -247,8 +247,12 @@ impl Driver {
                 // A step may have failed only because its actor stops. That must not be recorded.
                 return std::future::pending().await;
             }
+            let has_committed = self.commit_ended_step(&run, head).await?;
             if let Some(output) = polled.map_err(Halt::Parked)? {
                 return Ok(output);
+            }
+            if has_committed {
+                continue;
             }
             let (change, receipts) = take_changes(&run);
             let is_waiting = {
@@ -264,12 +268,7 @@ impl Driver {
                 let has_update = change.update.is_some();
                 let outcome = match self.commit(&run, head, change, due).await {
                     Ok(()) => Ok(()),
-                    // A parked run would wait for an hour, although room may return in seconds.
-                    Err(Halt::Failed(error))
-                        if error.is("storage", code::FULL) || error.is(group::NAMESPACE, code::FULL) =>
-                    {
-                        return Err(error.into());
-                    }
+                    Err(Halt::Failed(error)) if lacks_room(&error) => return Err(error.into()),
                     // The update has used up its closure. The next replay makes a new one.
                     Err(Halt::Failed(error)) if has_update && error.delays_work() => return Err(error.into()),
                     Err(Halt::Failed(error))
@@ -296,6 +295,27 @@ impl Driver {
             }
             self.hold.get_or_insert_with(|| self.turn.life.task(true));
         }
+    }
+
+    /// Commits the step that has returned before its commit, with the salt of the next one. Returns whether there was one.
+    async fn commit_ended_step(&mut self, run: &Run, head: &Head) -> Result<bool, Halt> {
+        let Some((path, record)) = run.state().ended.take() else {
+            return Ok(false);
+        };
+        let next = run.state().step_after(&path, &record, self.turn.host.now());
+        let mut change = Change::default();
+        change.puts.push((path.clone(), record));
+        change.puts.extend(next);
+        let due = self.next_due(run, false);
+        match self.commit(run, head, change, due).await {
+            Err(Halt::Failed(error)) if error.reaction() == Reaction::Final && !lacks_room(&error) => {
+                let why = format!("{} cannot record {:?}: {error}", run.workflow, shown(&path));
+                return Err(Halt::Parked(shortened(why)));
+            }
+            outcome => outcome?,
+        }
+        run.open(&self.turn);
+        Ok(true)
     }
 
     /// The new time of the schedule, if it must change. Steps that follow each other leave it alone.
@@ -354,7 +374,9 @@ impl Driver {
                 record.value = Some(update(state, turn)?);
                 record.cause.0 = turn.popped().map(|cause| (cause, 0));
             }
-            pins.add_to(&mut puts, turn.now);
+            if let Some(pins) = pins {
+                pins.add_to(&mut puts, turn.now);
+            }
             let mut effects: Vec<Effect> = messages.into_iter().map(Effect::Queue).collect();
             effects.extend(
                 deletes
@@ -411,6 +433,11 @@ impl Driver {
         self.due = self.turn.commit_without_state(work).await?.ok_or(Halt::Changed)?;
         Ok(())
     }
+}
+
+/// Such an error parks no run: that would wait for an hour, although room may return in seconds.
+fn lacks_room(error: &Error) -> bool {
+    error.is("storage", code::FULL) || error.is(group::NAMESPACE, code::FULL)
 }
 
 /// Takes the changes for the next turn: one that does more than write records, or several that do not.

@@ -1,6 +1,7 @@
 //! The operations that do something themselves: `step`, `update`, `sleep` and `receive`.
 //!
-//! Invariant: an operation returns only what its committed record says, so the first execution and each replay see the same.
+//! Invariant: an operation returns only what its record says, and no later one starts before that is committed. So the first execution
+//! and each replay see the same.
 //! Not here: their typed interface (`flow`), operations around others (`branches`).
 
 use std::panic::AssertUnwindSafe;
@@ -22,7 +23,7 @@ use crate::context::delays::{LATE_MAX, latest_now};
 use crate::{BoxFuture, Error, QueueOp, Settle, Stored, Turn, cbor};
 
 /// Bytes of the result of a step, an update, a round or a run, and of the arguments of a run.
-const RESULT_MAX: usize = 128 << 10;
+pub(super) const RESULT_MAX: usize = 128 << 10;
 /// The longest pause between two attempts, unless the first is longer.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Waits compare the wall clock at least this often.
@@ -118,7 +119,7 @@ impl Operation {
                 Ok(Ok(value)) => {
                     (self.record.value, self.record.answers.0) = (Some(value), None);
                     self.finish(Progress::Done, &turn);
-                    return self.commit(self.change()).await;
+                    return self.commit_result().await;
                 }
                 Ok(Err(error)) => (error, false),
                 Err(error) if error.delays_work() && !error.is(group::GUARD, code::REQUEST_TIMEOUT) => {

@@ -140,7 +140,7 @@ impl Execution {
         let left = state.history.iter().filter(|(path, record)| {
             // A finished step of `on_failure` needs no code any more.
             !(state.asked.contains(*path)
-                || record.only_fixes_key()
+                || state.may_ignore(record)
                 || record.kind == Kind::Undo && record.progress == Progress::Done)
         });
         let (path, _) = left.min_by_key(|(_, record)| record.position)?;

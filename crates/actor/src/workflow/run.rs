@@ -17,7 +17,7 @@ use tokio::sync::{Notify, oneshot};
 use super::Workflow;
 use super::answers::StepCalls;
 use super::keys::{Branches, Rule, Salt};
-use super::operations::{Inbox, Policy, StepFn};
+use super::operations::{Inbox, Policy, RESULT_MAX, StepFn};
 use super::records::{Head, History, INSIDE, Kind, Progress, Record, UNDO, shortened, shown};
 use crate::{Error, QueueOp, StateArc, Turn};
 
@@ -98,9 +98,11 @@ pub(super) struct State {
     pub(super) scope: Arc<Scope>,
     /// The context of new operations. `None` during the replay.
     pub(super) turn: Option<Arc<Turn>>,
-    /// Operations that wait for the end of the replay.
+    /// Operations that wait for the end of the replay, or for the commit of `ended`.
     pub(super) held: BTreeMap<String, Waker>,
     pub(super) changes: VecDeque<(Change, Receipt)>,
+    /// A step that has returned its result before its commit.
+    pub(super) ended: Option<(String, Record)>,
     /// Steps whose code runs.
     pub(super) running: BTreeMap<String, Record>,
     /// The calls of the steps that have had an attempt, until their end is committed.
@@ -114,7 +116,7 @@ pub(super) struct State {
     /// The number of joins and races so far, and the branches of each operation inside one.
     pub(super) joins: u64,
     pub(super) branches: BTreeMap<String, Branches>,
-    /// Steps that have begun, and have no record yet.
+    /// Steps that the function has asked for, and that have no record yet.
     pub(super) unrecorded: BTreeMap<String, Record>,
 }
 
@@ -122,6 +124,11 @@ impl State {
     /// Whether the function is pending because of an operation.
     pub(super) fn has_operations(&self) -> bool {
         !(self.held.is_empty() && self.changes.is_empty() && self.running.is_empty() && self.waits.is_empty())
+    }
+
+    /// Whether the result of a step and one more record could reach a limit. Only an operation without a record checks them.
+    pub(super) fn is_near_limits(&self) -> bool {
+        self.history.len() + 1 >= RECORDS_MAX || self.history.bytes() + 2 * RESULT_MAX >= HISTORY_MAX
     }
 
     /// Counts the records whose paths begin with `prefix` as asked for in the current scope.
@@ -193,6 +200,7 @@ impl Run {
             turn: None,
             held: BTreeMap::new(),
             changes: VecDeque::new(),
+            ended: None,
             running: BTreeMap::new(),
             calls: BTreeMap::new(),
             waits: BTreeMap::new(),
@@ -229,7 +237,7 @@ impl Run {
         pending().await
     }
 
-    /// Ends the replay: new operations may start.
+    /// Lets new operations start.
     pub(super) fn open(&self, turn: &Arc<Turn>) {
         let held = {
             let mut state = self.state();
@@ -312,7 +320,7 @@ impl Run {
                 state.note_compensated(&scope, &path);
             }
             let recorded = state.history.get(&path);
-            match recorded.filter(|record| record.kind == kind || !record.only_fixes_key()) {
+            match recorded.filter(|record| record.kind == kind || !state.may_ignore(record)) {
                 Some(record) => (record.clone(), false),
                 None => {
                     if kind != Kind::Race && state.first_new.is_none() {
@@ -388,7 +396,7 @@ impl Operation {
         let turn = poll_fn(|context| {
             let mut state = self.run.state();
             match &state.turn {
-                Some(turn) if state.parked.is_none() => Poll::Ready(turn.clone()),
+                Some(turn) if state.parked.is_none() && state.ended.is_none() => Poll::Ready(turn.clone()),
                 _ => {
                     state.held.insert(self.path.clone(), context.waker().clone());
                     Poll::Pending
@@ -460,6 +468,19 @@ impl Operation {
         if let Err(error) = self.try_commit(change).await {
             self.cannot("record", &error).await
         }
+    }
+
+    /// Records the result of a step. One that is alone returns at once, so that its commit can have the salt of the next step. Nothing
+    /// starts before that commit.
+    pub(super) async fn commit_result(&self) {
+        {
+            let mut state = self.run.state();
+            if self.record.kind == Kind::Step && self.scope.branches.is_empty() && !state.has_operations() {
+                state.ended = Some((self.path.clone(), self.record.clone()));
+                return;
+            }
+        }
+        self.commit(self.change()).await;
     }
 
     pub(super) async fn cannot<T>(&self, what: &str, error: &Error) -> T {

@@ -18,13 +18,6 @@ use crate::{Error, Stored, Turn};
 /// The position of a loop's cause that no message has contributed to. Only the loop's own rounds see it.
 const ONLY_INSIDE: u64 = u64::MAX;
 
-/// What such a run must know beside its history.
-#[derive(Default)]
-pub(in crate::workflow) struct Guesses {
-    /// The loops that have returned an error. Their records no longer change.
-    pub(super) failed_loops: BTreeSet<String>,
-}
-
 impl Salt {
     fn with(self, bytes: &[u8]) -> u128 {
         hash_128(&[&self.value.to_be_bytes(), bytes])
@@ -109,42 +102,13 @@ impl Record {
 }
 
 impl State {
-    /// Whether the salt of a step in a plain sequence comes only from the run or from committed messages.
-    pub(super) fn has_settled_salt(&self, guesses: &Guesses, path: &str, position: u64) -> bool {
-        !self.sees_open_loop(guesses, path, position)
-            && (self.loop_of(path).is_none() || self.taken_before(path, position).is_some())
-    }
-
-    /// The causes that the round of this path has taken before a position, also in inner loops that have not finished.
-    fn causes_before(&self, path: &str, position: u64) -> impl Iterator<Item = (&str, u128)> {
+    /// The sum of the causes that the round of this path has taken before a position, also in inner loops that have not finished.
+    fn taken_before(&self, path: &str, position: u64) -> Option<u128> {
         let round = self.loop_of(path);
-        let seen = self.history.causes.iter().filter(move |(other, (_, from))| {
+        let seen = self.history.causes.iter().filter(|(other, (_, from))| {
             *from <= position && is_within(other, round) && !self.are_apart(other, path)
         });
-        seen.map(|(other, (cause, _))| (other.as_str(), *cause))
-    }
-
-    /// The sum of these causes.
-    fn taken_before(&self, path: &str, position: u64) -> Option<u128> {
-        self.causes_before(path, position)
-            .map(|(_, cause)| cause)
-            .reduce(u128::wrapping_add)
-    }
-
-    /// Whether one of these causes is of an inner loop whose next round could replace it.
-    fn sees_open_loop(&self, guesses: &Guesses, path: &str, position: u64) -> bool {
-        let round = self.loop_of(path);
-        self.causes_before(path, position).any(|(other, _)| {
-            let around = std::iter::successors(Some(other), |inner| self.loop_of(inner));
-            around
-                .take_while(|outer| Some(*outer) != round)
-                .last()
-                .is_some_and(|outermost| {
-                    let record = self.history.get(outermost);
-                    record.is_some_and(|record| record.progress == Progress::Unfinished)
-                        && !guesses.failed_loops.contains(outermost)
-                })
-        })
+        seen.map(|(_, (cause, _))| *cause).reduce(u128::wrapping_add)
     }
 
     /// The sum of what the updates and inner loops of a round have returned before a position. A loop may take its jobs from the state.

@@ -95,6 +95,12 @@ impl Inputs {
         }
     }
 
+    /// The next commit writes this record of a step.
+    pub(super) fn foresee(&mut self, history: &History, path: &str, record: &Record) {
+        self.index.get_or_init(|| Index::of(history));
+        self.note(path, Some(record));
+    }
+
     /// The salt of an operation that begins now. It sees nothing of the other branches of a join or race around it.
     pub(super) fn salt(&self, state: &State, path: &str) -> Salt {
         let index = self.index.get_or_init(|| Index::of(&state.history));
@@ -135,27 +141,4 @@ pub(super) fn carried(history: &History, inside: &str, repeat: &Record) -> Trail
     let taken = taken.map(|(_, (cause, _))| *cause).reduce(u128::wrapping_add);
     let cause = taken.or(repeat.cause.0.map(|(cause, _)| cause));
     Trailing(cause.map(|cause| (hash_128(&[&cause.to_be_bytes()]), 0)))
-}
-
-/// The steps that may have run without a record, with their salts, if these writes could add an input. One in a branch has stored its own.
-pub(super) fn pinned_steps(state: &State, puts: &[(String, Record)]) -> Vec<(String, Record)> {
-    if puts.iter().all(|(_, record)| record.only_fixes_key()) || planted!("step-sees-later-inputs") {
-        return Vec::new();
-    }
-    let steps = state.unrecorded.iter().filter(|(path, record)| {
-        record.kind == Kind::Step
-            && !state.branches.contains_key(*path)
-            && puts.iter().all(|(other, _)| other != *path)
-    });
-    let pinned = steps.map(|(path, record)| {
-        let cause = state.salt_at(path).stored();
-        (
-            path.clone(),
-            Record {
-                cause,
-                ..record.clone()
-            },
-        )
-    });
-    pinned.collect()
 }

@@ -1,6 +1,6 @@
 //! The keys of steps: each comes from a salt and the path of its step.
 //!
-//! Invariant: the key of a step never changes. Its salt is committed before its code runs, or else with the next commit of its run.
+//! Invariant: the key of a step never changes. Its salt is committed before its code runs: in a sequence, with the step before it.
 //! The head of a run says which rule chooses its salts. Both rules are frozen: a test fixes their keys.
 //! Not here: those rules (`inputs`, and `guesses` for runs that began before layout 10), the causes of runs and messages (`context::causes`).
 
@@ -9,9 +9,8 @@ mod inputs;
 
 use std::sync::Arc;
 
-use clinch_types::{Trailing, WallMs, hash_128};
+use clinch_types::{Trailing, WallMs, hash_128, planted};
 
-use self::guesses::Guesses;
 use self::inputs::Inputs;
 use super::records::{Head, INSIDE, Kind, Progress, Record, UNDO, around};
 use super::run::{Change, Operation, Scope, State};
@@ -36,14 +35,14 @@ fn is_within(path: &str, repeat: Option<&str>) -> bool {
 /// How the salts of a run are chosen.
 pub(super) enum Rule {
     Inputs(Inputs),
-    Guesses(Guesses),
+    Guesses,
 }
 
 impl Rule {
     pub(super) fn of(name: &str, head: &Head, arguments: &[u8]) -> Self {
         match head.hashes_inputs.0 {
             Some(()) => Self::Inputs(Inputs::new(name, arguments)),
-            None => Self::Guesses(Guesses::default()),
+            None => Self::Guesses,
         }
     }
 }
@@ -89,30 +88,22 @@ impl Salt {
 pub(super) type Branches = Vec<(u64, usize)>;
 
 impl Operation {
-    /// Commits the salt of a step or update that has none, if timing or changed code could lead to another one.
+    /// Commits the salt of a step that has none, and that of an update if timing could lead to another one.
     pub(super) async fn store_salt(&mut self) {
         if self.record.salt().is_some() {
             return;
         }
         let is_settled = {
-            let (state, is_step) = (self.run.state(), self.record.kind != Kind::Update);
+            let (state, kind) = (self.run.state(), self.record.kind);
             // No commit comes before that of an update that is first in line.
-            let is_next = !is_step && state.changes.is_empty();
-            let is_plain = self.scope.branches.is_empty();
-            let is_alone = (self.record.kind, self.record.count) == (Kind::Step, 0)
-                && is_plain
-                && !state.has_operations();
-            let is_settled = match &state.rule {
-                Rule::Inputs(_) => is_alone || is_next && is_plain,
-                Rule::Guesses(guesses) => {
-                    is_next || is_alone && state.has_settled_salt(guesses, &self.path, self.record.position)
-                }
-            };
-            // The inputs of a step change after its end, and `key_of` may still ask for it.
-            if !is_settled || is_step && matches!(state.rule, Rule::Inputs(_)) {
-                self.record.cause = state.salt_at(&self.path).stored();
+            let is_next = kind == Kind::Update && state.changes.is_empty();
+            if is_next && (self.scope.branches.is_empty() || matches!(state.rule, Rule::Guesses)) {
+                return;
             }
-            is_settled
+            self.record.cause = state.salt_at(&self.path).stored();
+            let stored = state.history.get(&self.path);
+            stored.is_some_and(|stored| stored.kind == kind && stored.salt().is_some())
+                || planted!("step-begins-without-record")
         };
         if !is_settled {
             let change = Change {
@@ -136,7 +127,7 @@ impl Record {
         Some(Salt { value, is_cause })
     }
 
-    /// Whether it is of a step or update whose first attempt has not ended. New code need not ask for it.
+    /// Whether it is of a step or update whose first attempt has not ended.
     pub(super) fn only_fixes_key(&self) -> bool {
         matches!(self.kind, Kind::Step | Kind::Undo | Kind::Update)
             && self.progress == Progress::Unfinished
@@ -144,21 +135,18 @@ impl Record {
     }
 }
 
-/// What a commit must write beside its records, so that it changes no key.
+/// What a commit must write beside its records, so that it changes no key of a step that an earlier release has begun.
 pub(super) struct Pins {
-    /// Steps that have begun without a record.
+    /// Steps that may have begun without a record.
     steps: Vec<(String, Record)>,
-    /// For [`Guesses`]: the first position that no operation has.
-    unused: Option<u64>,
+    /// The first position that no operation has.
+    unused: u64,
 }
 
 impl Pins {
     /// Call it when the records of the commit have their values.
     pub(super) fn add_to(self, puts: &mut Vec<(String, Record)>, began: WallMs) {
-        if self
-            .unused
-            .is_none_or(|unused| guesses::place_causes(puts, unused))
-        {
+        if guesses::place_causes(puts, self.unused) {
             let pinned = self.steps.into_iter();
             puts.extend(pinned.map(|(path, record)| (path, Record { began, ..record })));
         }
@@ -166,18 +154,36 @@ impl Pins {
 }
 
 impl State {
-    /// A loop has returned an error.
-    pub(super) fn note_failed_loop(&mut self, path: &str) {
-        if let Rule::Guesses(guesses) = &mut self.rule {
-            guesses.failed_loops.insert(path.to_owned());
+    /// Whether new code need not ask for this record. A step may have had its effect, but earlier releases have left such records behind.
+    pub(super) fn may_ignore(&self, record: &Record) -> bool {
+        record.only_fixes_key() && (record.kind == Kind::Update || matches!(self.rule, Rule::Guesses))
+    }
+
+    /// The record with the salt of the one step that waits for this end of another. Both must be written in the next commit.
+    pub(super) fn step_after(
+        &mut self,
+        path: &str,
+        ended: &Record,
+        began: WallMs,
+    ) -> Option<(String, Record)> {
+        let (next, _) = self.held.first_key_value()?;
+        let record = self.unrecorded.get(next)?;
+        if self.held.len() > 1 || record.kind != Kind::Step || self.is_near_limits() {
+            return None;
         }
+        if let Rule::Inputs(inputs) = &mut self.rule {
+            inputs.foresee(&self.history, path, ended);
+        }
+        let record = Record {
+            began,
+            cause: self.salt_at(next).stored(),
+            ..record.clone()
+        };
+        Some((next.clone(), record))
     }
 
     /// The next commit deletes the records whose paths begin with this.
     pub(super) fn note_cleared(&mut self, prefix: &str) {
-        if let Rule::Guesses(guesses) = &mut self.rule {
-            guesses.failed_loops.retain(|path| !path.starts_with(prefix));
-        }
         let stays = |path: &str| !path.trim_start_matches(UNDO).starts_with(prefix);
         self.unrecorded.retain(|path, _| stays(path));
         self.calls.retain(|path, _| stays(path));
@@ -255,7 +261,7 @@ impl State {
         }
         match &self.rule {
             Rule::Inputs(inputs) => inputs.salt(self, path),
-            Rule::Guesses(_) => self.guessed_salt(path),
+            Rule::Guesses => self.guessed_salt(path),
         }
     }
 
@@ -279,7 +285,7 @@ impl State {
     ) -> Trailing<(u128, u64)> {
         match self.rule {
             Rule::Inputs(_) => inputs::carried(&self.history, inside, repeat),
-            Rule::Guesses(_) => self.guessed_cause(inside, repeat, value, progress),
+            Rule::Guesses => self.guessed_cause(inside, repeat, value, progress),
         }
     }
 
@@ -296,19 +302,18 @@ impl State {
         match (&self.rule, is_signal) {
             (Rule::Inputs(_), true) => {}
             (Rule::Inputs(_), false) => record.cause.0 = message.cause.map(|cause| (cause, 0)),
-            (Rule::Guesses(_), true) => record.take_signal(self.salt_at(path), path, message),
-            (Rule::Guesses(_), false) => record.take_cause(turn, message)?,
+            (Rule::Guesses, true) => record.take_signal(self.salt_at(path), path, message),
+            (Rule::Guesses, false) => record.take_cause(turn, message)?,
         }
         Ok(())
     }
 
     /// The pins for a commit of these records.
-    pub(super) fn pins(&self, puts: &[(String, Record)]) -> Pins {
-        let (steps, unused) = match self.rule {
-            Rule::Inputs(_) => (inputs::pinned_steps(self, puts), None),
-            Rule::Guesses(_) => (self.exposed_steps(puts), Some(self.next_position)),
-        };
-        Pins { steps, unused }
+    pub(super) fn pins(&self, puts: &[(String, Record)]) -> Option<Pins> {
+        matches!(self.rule, Rule::Guesses).then(|| Pins {
+            steps: self.exposed_steps(puts),
+            unused: self.next_position,
+        })
     }
 
     /// Adds a commit to the history.
@@ -323,8 +328,8 @@ impl State {
         for (path, record, len) in written {
             match &mut self.rule {
                 Rule::Inputs(inputs) => inputs.note(&path, Some(&record)),
-                Rule::Guesses(_) if record.brought().is_some() => self.next_position = after_causes,
-                Rule::Guesses(_) => {}
+                Rule::Guesses if record.brought().is_some() => self.next_position = after_causes,
+                Rule::Guesses => {}
             }
             if record.progress != Progress::Unfinished {
                 self.calls.remove(&path);

@@ -11,13 +11,15 @@ use clinch_types::{ActorId, ActorLook, CallOp, Target, codec};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::{CALLS, HOUR, SECOND, called, code_of, history, outside, rows_of};
+use super::{CALLS, HOUR, SECOND, called, code_of, effects, history, outside, rows_of};
 
 /// What a release has changed in the workflow.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Code {
     First,
     NewStep,
+    NewMessage,
+    NewDeadline,
     OtherType,
     OtherKind,
     Shorter,
@@ -44,6 +46,11 @@ impl Shop {
         match CODE.get() {
             Code::First => charge().await?,
             Code::NewStep => w.step("fraud", |s| outside("fraud", s.key())).await?,
+            Code::NewMessage => {
+                w.receive::<u32>("score").await?;
+                charge().await?;
+            }
+            Code::NewDeadline => w.deadline("in time", HOUR, charge()).await?,
             Code::OtherType => drop(w.step("charge", |_| async { Ok(String::new()) }).await?),
             Code::OtherKind => w.sleep("charge", HOUR).await?,
             Code::Shorter => return Ok(0),
@@ -143,6 +150,38 @@ pub(super) async fn workflow_with_a_new_step_is_parked_until_the_old_code_return
         "the next owner tries it without a call"
     );
     assert_eq!(shop.fulfil_run().result().await.unwrap(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn step_that_was_running_gets_no_new_key_from_new_code() {
+    for (code, has_newest_layout) in [
+        (Code::NewMessage, true),
+        (Code::NewDeadline, true),
+        (Code::NewMessage, false),
+    ] {
+        CALLS.take();
+        CODE.set(Code::First);
+        let engine = Engine::start(Registry::new().actor::<Shop>());
+        engine.set_newest_layout(has_newest_layout);
+        let shop = engine.get::<Shop>("a");
+        shop.queue("score").push(7).await.unwrap();
+        shop.queue("approval").push(true).await.unwrap();
+        shop.fulfil().launch().await.unwrap();
+        sleep(SECOND * 15 / 1000).await;
+        CODE.set(code);
+        engine.take_over_again();
+        // A run that began at layout 9 continues.
+        if has_newest_layout {
+            let error = shop.fulfil_run().result().await.unwrap_err();
+            assert!(error.message().contains(r#"has recorded "charge""#), "{error}");
+            CODE.set(Code::First);
+            assert!(shop.fulfil_run().resume().await.unwrap());
+        }
+        shop.fulfil_run().result().await.unwrap();
+        assert_eq!(called(), ["reserve", "charge", "charge"], "{code:?}");
+        assert_eq!(effects(), ["reserve", "charge"], "{code:?}");
+        engine.stop().await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -161,7 +161,7 @@ impl Payday {
         Err(Error::user("end", ""))
     }
 
-    /// The step begins alone, and the update beside it ends first.
+    /// The step begins first, and the update beside it ends first.
     #[workflow]
     async fn beside(w: Flow<Self>) -> Result<()> {
         let pay = w.step("pay", |s| outside("pay", s.key())).into_future();

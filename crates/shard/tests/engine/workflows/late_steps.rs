@@ -286,19 +286,23 @@ async fn step_without_an_answer_is_not_parked_by_the_restore_of_an_old_backup() 
 #[tokio::test(start_paused = true)]
 async fn answers_of_a_step_keep_their_bytes_and_need_layout_10() {
     let hex = |bytes: &[u8]| String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}")));
-    let mut records = Vec::new();
+    let (mut records, mut salts) = (Vec::new(), Vec::new());
     for has_newest_layout in [false, true] {
         let (engine, shop, bank) = start();
         engine.set_newest_layout(has_newest_layout);
         let start = shop.pay("debit".into(), "fails".into()).launch();
         start.idempotency_key("start").await.unwrap();
         shop.pay_run().result().await.unwrap_err();
-        let record = rows_of(&engine, shop.resolve().await.unwrap()).pop().unwrap();
+        let [_, head, record]: [clinch::KvEntry; 3] = rows_of(&engine, shop.resolve().await.unwrap())
+            .try_into()
+            .unwrap();
+        salts.push(format!("01{}01", hex(&head.value[1..10])));
         let bank = hex(bank.resolve().await.unwrap().as_bytes());
         let record = hex(&record.value).replace(&bank, " bank ");
         records.push(record.split_once(&hex(b"not yet")).unwrap().1.to_owned());
     }
     let stored = "01fe89375e6a8aaf50acbb7bb807dc1d04da01\
                   0101fe9ace4f0d2b079cad60126568632b6b02fd00a8da769b0100000001 bank 0001020100038201600000";
-    assert_eq!(records, ["", stored]);
+    // At layout 9 the record ends with its salt, which is the number of the run.
+    assert_eq!(records, [salts[0].as_str(), stored]);
 }

@@ -110,7 +110,7 @@ fn planted_bugs_of_workflows_are_found() {
             inputs::key_of_a_step_returns_after_a_restore_only_with_the_same_inputs,
         ),
         (
-            "step-sees-later-inputs",
+            "step-begins-without-record",
             inputs::key_of_a_step_is_not_changed_by_a_result_that_came_while_it_ran,
         ),
         (

@@ -295,9 +295,9 @@ async fn step_is_one_commit_and_leaves_the_schedule_alone() {
         .iter()
         .map(|batch| batch.mutations().count())
         .collect();
-    // The record, the size of the KV store, and the version of the actor.
-    assert_eq!(writes[1..101], [3; 100]);
-    assert_eq!(writes.len(), 102);
+    // The record, that of the next step, the size of the KV store, and the version of the actor.
+    assert_eq!(writes[2..101], [4; 99]);
+    assert_eq!(writes.len(), 103);
 }
 
 #[tokio::test(start_paused = true)]
