@@ -28,14 +28,51 @@ pub(super) struct Textual<'a, T> {
 pub(super) struct Notes {
     /// A value that serde cannot buffer: an integer of 128 bits, however small, or a tag.
     pub(super) unbuffered: Cell<bool>,
+    /// A map of unknown length, as of a struct with a flattened field. serde does not tell which fields it leaves out of that.
+    pub(super) flattened: Cell<bool>,
     /// The value may nest deeper than [`DEPTH_MAX`].
     pub(super) deep: Cell<bool>,
-    /// The fields with `skip_serializing_if` that were left out, each once.
-    pub(super) left_out: RefCell<Vec<LeftOut>>,
+    /// The shapes in the value, each once. A value with only one allocates nothing.
+    pub(super) first_shape: Cell<Option<Shape>>,
+    pub(super) other_shapes: RefCell<Vec<Shape>>,
 }
 
-/// A field of a struct or variant: [`Place::owner`], and the address of its name.
-pub(super) type LeftOut = (usize, usize);
+impl Notes {
+    #[inline]
+    fn add(&self, shape: Shape) {
+        match self.first_shape.get() {
+            None => self.first_shape.set(Some(shape)),
+            Some(first) if first == shape => {}
+            Some(_) => {
+                let mut others = self.other_shapes.borrow_mut();
+                if !others.contains(&shape) {
+                    others.push(shape);
+                }
+            }
+        }
+    }
+}
+
+/// A struct, a variant, or a field that was left out of one: a hash of the addresses of its names.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Shape(u64);
+
+impl Shape {
+    #[inline]
+    fn of(name: &str, variant: &str) -> Self {
+        Self::default().with(name).with(variant)
+    }
+
+    #[inline]
+    fn with(self, name: &str) -> Self {
+        self.with_number(name.as_ptr().addr())
+    }
+
+    #[inline]
+    fn with_number(self, number: usize) -> Self {
+        Self((self.0.rotate_left(5) ^ number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15))
+    }
+}
 
 /// Where in a value the serializer is.
 #[derive(Clone, Copy)]
@@ -43,8 +80,8 @@ struct Place<'a> {
     notes: &'a Notes,
     /// Collections and variants around the place.
     depth: usize,
-    /// Tells the struct or variant around the place from most others.
-    owner: usize,
+    /// The struct around the place, with its fields so far: the variants of an internally tagged enum all have the enum's name.
+    owner: Shape,
 }
 
 impl Place<'_> {
@@ -58,23 +95,11 @@ impl Place<'_> {
         Self { depth, ..self }
     }
 
-    /// The variants of an internally tagged enum all have the enum's name, so the number of fields counts too.
     #[inline]
     fn in_struct(self, name: &str, variant: &str, len: usize) -> Self {
-        let owner = name.as_ptr().addr() ^ variant.as_ptr().addr().rotate_left(16) ^ len.rotate_right(8);
         Self {
-            owner,
+            owner: Shape::of(name, variant).with_number(len),
             ..self.deeper()
-        }
-    }
-
-    fn leave_out(self, name: &'static str) {
-        let (field, mut left_out) = (
-            (self.owner, name.as_ptr().addr()),
-            self.notes.left_out.borrow_mut(),
-        );
-        if !left_out.contains(&field) {
-            left_out.push(field);
         }
     }
 }
@@ -86,7 +111,7 @@ impl<'a, T> Textual<'a, T> {
             Place {
                 notes,
                 depth: 0,
-                owner: 0,
+                owner: Shape::default(),
             },
         )
     }
@@ -156,14 +181,31 @@ impl<'a, S: Serializer> Serializer for Textual<'a, S> {
         serialize_none();
         serialize_unit();
         serialize_unit_struct(name: &'static str);
-        serialize_unit_variant(name: &'static str, index: u32, variant: &'static str);
     }
 
     forward_collection! {
         serialize_seq -> SerializeSeq(len: Option<usize>);
         serialize_tuple -> SerializeTuple(len: usize);
         serialize_tuple_struct -> SerializeTupleStruct(name: &'static str, len: usize);
-        serialize_map -> SerializeMap(len: Option<usize>);
+    }
+
+    #[inline]
+    fn serialize_map(self, len: Option<usize>) -> Result<Self::SerializeMap, S::Error> {
+        if len.is_none() {
+            self.place.notes.flattened.set(true);
+        }
+        Ok(Textual::new(self.inner.serialize_map(len)?, self.place.deeper()))
+    }
+
+    #[inline]
+    fn serialize_unit_variant(
+        self,
+        name: &'static str,
+        index: u32,
+        variant: &'static str,
+    ) -> Result<S::Ok, S::Error> {
+        self.place.notes.add(Shape::of(name, variant));
+        self.inner.serialize_unit_variant(name, index, variant)
     }
 
     #[inline]
@@ -207,6 +249,7 @@ impl<'a, S: Serializer> Serializer for Textual<'a, S> {
         if name == TAG {
             self.place.notes.unbuffered.set(true);
         }
+        self.place.notes.add(Shape::of(name, variant));
         let inner = self.inner.serialize_tuple_variant(name, index, variant, len)?;
         Ok(Textual::new(inner, self.place.deeper()))
     }
@@ -234,34 +277,24 @@ impl<'a, S: Serializer> Serializer for Textual<'a, S> {
         variant: &'static str,
         value: &T,
     ) -> Result<S::Ok, S::Error> {
+        self.place.notes.add(Shape::of(name, variant));
         self.inner
             .serialize_newtype_variant(name, index, variant, &Textual::new(value, self.place.deeper()))
     }
 }
 
 macro_rules! collections {
-    ($($collection:ident { $($method:ident($($key:ident)?);)* } $(and $skip:ident)?,)*) => {$(
+    ($($collection:ident { $($method:ident;)* },)*) => {$(
         impl<C: $collection> $collection for Textual<'_, C> {
             type Ok = C::Ok;
             type Error = C::Error;
 
             $(
                 #[inline]
-                fn $method<T: Serialize + ?Sized>(
-                    &mut self,
-                    $($key: &'static str,)?
-                    value: &T,
-                ) -> Result<(), C::Error> {
-                    self.inner.$method($($key,)? &Textual::new(value, self.place))
+                fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), C::Error> {
+                    self.inner.$method(&Textual::new(value, self.place))
                 }
             )*
-
-            $(
-                fn $skip(&mut self, key: &'static str) -> Result<(), C::Error> {
-                    self.place.leave_out(key);
-                    self.inner.$skip(key)
-                }
-            )?
 
             #[inline]
             fn end(self) -> Result<C::Ok, C::Error> {
@@ -272,11 +305,39 @@ macro_rules! collections {
 }
 
 collections! {
-    SerializeSeq { serialize_element(); },
-    SerializeTuple { serialize_element(); },
-    SerializeTupleStruct { serialize_field(); },
-    SerializeTupleVariant { serialize_field(); },
-    SerializeMap { serialize_key(); serialize_value(); },
-    SerializeStruct { serialize_field(key); } and skip_field,
-    SerializeStructVariant { serialize_field(key); } and skip_field,
+    SerializeSeq { serialize_element; },
+    SerializeTuple { serialize_element; },
+    SerializeTupleStruct { serialize_field; },
+    SerializeTupleVariant { serialize_field; },
+    SerializeMap { serialize_key; serialize_value; },
 }
+
+macro_rules! structs {
+    ($($collection:ident),*) => {$(
+        impl<C: $collection> $collection for Textual<'_, C> {
+            type Ok = C::Ok;
+            type Error = C::Error;
+
+            #[inline]
+            fn serialize_field<T: Serialize + ?Sized>(&mut self, key: &'static str, value: &T) -> Result<(), C::Error> {
+                self.place.owner = self.place.owner.with(key);
+                self.inner.serialize_field(key, &Textual::new(value, self.place))
+            }
+
+            fn skip_field(&mut self, key: &'static str) -> Result<(), C::Error> {
+                // The shape of the struct must not tell which fields are left out: their combinations are too many.
+                self.place.owner = self.place.owner.with(key);
+                self.place.notes.add(self.place.owner.with_number(0));
+                self.inner.skip_field(key)
+            }
+
+            #[inline]
+            fn end(self) -> Result<C::Ok, C::Error> {
+                self.place.notes.add(self.place.owner);
+                self.inner.end()
+            }
+        }
+    )*};
+}
+
+structs!(SerializeStruct, SerializeStructVariant);

@@ -204,6 +204,66 @@ fn encoder_refuses_values_that_could_not_be_decoded() {
 }
 
 #[test]
+fn encoder_refuses_an_unreadable_value_after_readable_ones_of_its_type() {
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Cart {
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        items: Vec<u8>,
+    }
+    #[derive(Debug, Serialize, Deserialize)]
+    #[serde(tag = "t")]
+    enum User {
+        Guest {
+            name: u8,
+        },
+        Member {
+            id: u8,
+            #[serde(skip_serializing)]
+            password: u8,
+        },
+    }
+    #[derive(Debug, Serialize, Deserialize)]
+    enum Part {
+        Plain(Cart),
+        Flat {
+            #[serde(flatten)]
+            cart: Cart,
+        },
+        Extra {
+            id: u8,
+            #[serde(flatten)]
+            rest: BTreeMap<String, u8>,
+        },
+        User(User),
+        New,
+        #[serde(skip_deserializing)]
+        Old,
+    }
+
+    let cart = |len| Cart { items: vec![1; len] };
+    let extra = |key: &str| Part::Extra {
+        id: 1,
+        rest: BTreeMap::from([(key.to_owned(), 2)]),
+    };
+    // At this size, a debug build decodes only what an optimised one does.
+    let write = |part| write_kept(&("x".repeat(64 << 10), part), &mut Vec::new());
+    for (readable, unreadable) in [
+        (Part::Plain(cart(1)), Part::Plain(cart(0))),
+        (Part::Flat { cart: cart(1) }, Part::Flat { cart: cart(0) }),
+        (extra("size"), extra("id")),
+        (
+            Part::User(User::Guest { name: 1 }),
+            Part::User(User::Member { id: 1, password: 2 }),
+        ),
+        (Part::New, Part::Old),
+    ] {
+        let case = format!("{unreadable:?}");
+        write(readable).unwrap();
+        assert!(write(unreadable).is_err(), "{case}");
+    }
+}
+
+#[test]
 fn tags_and_bytes_pass_unchanged() {
     let date = Value::Tag(1, Box::new(Value::from(1.5)));
     let typed_array = Value::Tag(64, Box::new(Value::Bytes(vec![1, 2])));
