@@ -340,7 +340,7 @@ impl<A: Actor> Step<A> {
             Ok(None)
         ) {
             let (actor, workflow) = (turn.actor.id, &*self.attempt.run.workflow);
-            tracing::warn!(%actor, workflow, name, "`key_of` names a step without a record: it was not reached or was cancelled, or the name is wrong");
+            tracing::warn!(%actor, workflow, name, "`key_of` names a step without a record: it was not reached, or the name is wrong");
         }
         let salt = self.attempt.run.state().salt_at(&path);
         format!("{:032x}", salt.key(&turn.actor, &path))

@@ -166,7 +166,7 @@ impl State {
         ended: &Record,
         began: WallMs,
     ) -> Option<(String, Record)> {
-        let (next, _) = self.held.first_key_value()?;
+        let (next, _) = self.held.first_key_value().filter(|_| self.parked.is_none())?;
         let record = self.unrecorded.get(next)?;
         if self.held.len() > 1 || record.kind != Kind::Step || self.is_near_limits() {
             return None;

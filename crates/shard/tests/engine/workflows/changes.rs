@@ -24,6 +24,7 @@ enum Code {
     OtherKind,
     Shorter,
     NameTwice,
+    UndoTwice,
     ForeignWait,
     Select,
     Panic,
@@ -55,6 +56,10 @@ impl Shop {
             Code::OtherKind => w.sleep("charge", HOUR).await?,
             Code::Shorter => return Ok(0),
             Code::NameTwice => w.sleep("reserve", HOUR).await?,
+            Code::UndoTwice => {
+                w.on_failure("release", |s| outside("release", s.key()));
+                charge().await?;
+            }
             Code::ForeignWait => std::future::pending().await,
             Code::Select => tokio::select! {
                 biased;
@@ -182,6 +187,16 @@ async fn step_that_was_running_gets_no_new_key_from_new_code() {
         assert_eq!(effects(), ["reserve", "charge"], "{code:?}");
         engine.stop().await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn step_that_a_parked_run_has_not_begun_may_be_replaced() {
+    CODE.set(Code::UndoTwice);
+    let engine = Engine::start(Registry::new().actor::<Shop>());
+    let shop = engine.get::<Shop>("a");
+    assert_eq!(code_of(shop.fulfil().await), "workflow.parked");
+    CODE.set(Code::NewStep);
+    assert_eq!(check::<Shop>(&engine, shop.resolve().await.unwrap()), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
