@@ -27,6 +27,7 @@ const changes = {
   kv: (c) => (c.kv.put("key", "value"), 1),
   sql: async (c, sql = c.db) => (await sql.execute("INSERT INTO items VALUES (7) RETURNING n"))[0].n,
   unawaitedSql: (c) => (c.db.execute("INSERT INTO items VALUES (7)"), 1),
+  unawaitedTransaction: (c) => (c.db.transaction(async (/** @type {Context} */ tx) => (await changes.sql(c, tx), changes.sql(c, tx))), 1),
   schedule: (c) => (c.schedule.after(3_600_000, "open"), 1),
   queue: (c) => (c.queue.send("unread", 1), 1),
 };

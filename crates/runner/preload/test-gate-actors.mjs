@@ -80,6 +80,20 @@ const wallet = (provider, options) =>
         at(c.key[0], text);
       },
       hurry: (c) => void insert(c.db).catch(ignore),
+      hurryWithTransaction: (c) => void c.db.transaction(insert).catch(ignore),
+      tellBesideStateTransaction(c) {
+        void c.db.transaction(insert, { experimental: { includeState: true } });
+        c.broadcast("event");
+      },
+      async askBesideTransaction(c) {
+        const answered = new Promise((resolve) => (c.vars.answer = resolve));
+        const transaction = c.db.transaction(async (tx) => (await insert(tx), await request, answered));
+        c.state.spent++;
+        const request = c.client().wallet.getOrCreate([c.key[0], "other"]).read();
+        c.broadcast("event");
+        await transaction;
+      },
+      answer: (c) => c.vars.answer(),
       async hurryAroundTransaction(c) {
         void insert(c.db);
         const request = c.client().wallet.getOrCreate([c.key[0], "other"]).read();

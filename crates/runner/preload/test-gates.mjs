@@ -83,10 +83,29 @@ const input = {
     while (events.length < 2) await delay(20);
     assert.deepEqual(events.flat(), ["first", "second"]);
   },
-  async "an unawaited statement whose commit is refused is not answered"(key) {
+  async "an unawaited statement or transaction whose commit is refused is not answered"(key) {
+    for (const action of ["hurry", "hurryWithTransaction"]) {
+      const { handle, id } = await open("wallet", key + action);
+      relay.refuseNext(id);
+      await assert.rejects(handle[action]());
+    }
+  },
+  async "an event waits for an unawaited transaction that includes the state"(key) {
     const { handle, id } = await open("wallet", key);
-    relay.refuseNext(id);
-    await assert.rejects(handle.hurry());
+    const { event, events } = await connect(handle);
+    relay.hold(id);
+    const call = handle.tellBesideStateTransaction();
+    await once(relay, `commit ${id}`);
+    await delay(EARLY_MS);
+    assert.deepEqual(events, []);
+    relay.release(id);
+    await Promise.all([call, event]);
+  },
+  async "an unawaited transaction may await the later outputs of its action"(key) {
+    const { handle } = await open("wallet", key);
+    const { event } = await connect(handle);
+    await Promise.all([handle.askBesideTransaction(), event.then(() => handle.answer())]);
+    assert.equal(await handle.rows(), 1);
   },
   async "an unawaited statement and a transaction do not wait for each other"(key) {
     const { handle } = await open("wallet", key);

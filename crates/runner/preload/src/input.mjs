@@ -155,10 +155,20 @@ export class Input {
     return this.#watch(call, false);
   }
 
+  /** Finds out soon whether the open transaction awaits something else than its statements. The end of each statement does so, too. */
+  lookForPause() {
+    if (this.gate.ownTransactions.isAwaited) whenIdle(() => this.#notePause());
+  }
+
+  #notePause() {
+    if (this.gate.transactions.current && this.#inside === 0) this.gate.ownTransactions.notePause();
+  }
+
   /** @param {Span} span A transaction that has opened. It holds the storage until it ends. */
   keepFor(span) {
     if (!this.#holder) this.#take(span);
     this.#count(true, 1);
+    this.lookForPause();
     void span.ended.then(() => whenIdle(() => this.#count(true, -1)));
     // The limit may have come between a `BEGIN` that was not awaited and its statements.
     if (span.isManual) this.#release(this.#holder);
@@ -214,7 +224,7 @@ export class Input {
   /** The actor has stopped. */
   close() {
     const { gate } = this;
-    if (gate.phase === "ended" && [...this.#queued.values()].includes(true)) gate.fail("it has stopped before one of its writes");
+    if (gate.phase === "ended" && (gate.ownTransactions.isAwaited || [...this.#queued.values()].includes(true))) gate.fail("it has stopped before one of its writes");
     this.#queued.clear();
     for (const { go, refuse } of this.#waiting.splice(0)) {
       if (refuse) refuse(gate.failure ?? new Error(`Actor ${gate.actorId} has stopped.`));
@@ -290,6 +300,7 @@ export class Input {
   }
 
   #next() {
+    this.#notePause();
     if (this.#holds === 0) this.#holder = undefined;
     while (this.#waiting.length > 0) {
       const [{ handler, isStart, go }] = this.#waiting;

@@ -66,7 +66,7 @@ class BodyWriter {
   async write(call, args) {
     const bytes = sizeOf(args);
     const isOpen = this.#isOpen(bytes);
-    if (isOpen && this.#waiting === 0) return call();
+    if (isOpen && this.#waiting === 0 && this.gate.ownTransactions.isEmpty) return call();
     // The source may reuse its buffer.
     args[0] = Buffer.from(args[0]);
     this.#waiting += bytes + OUTPUT_BYTES;
@@ -105,7 +105,8 @@ class BodyWriter {
    */
   #enqueue(call, isOpen, bytes = 0) {
     const [{ sqlWrites }, hold] = [this.gate.database, () => this.gate.hold(() => {}, bytes)];
-    return (this.#last = Promise.all([this.#last, isOpen || (sqlWrites.size > 0 ? Promise.all(sqlWrites).then(hold) : hold())]).then(call));
+    const commit = isOpen || (sqlWrites.size > 0 ? Promise.all(sqlWrites).then(hold) : hold());
+    return (this.#last = Promise.all([this.#last, commit, this.gate.ownTransactions.beforeOutput()]).then(call));
   }
 }
 
@@ -117,10 +118,13 @@ class BodyWriter {
  * @param {unknown[]} args
  */
 function send(gate, call, args) {
-  if (!gate || (!gate.input.delaysEvents && gate.isOpen(sizeOf(args)))) return call();
+  if (!gate) return call();
+  const own = gate.ownTransactions.beforeOutput(gate.database.caller());
+  const leave = () => gate.ownTransactions.sendAfter(own, call);
+  if (!gate.input.delaysEvents && gate.isOpen(sizeOf(args))) return leave();
   const handler = handlers.getStore();
   if (handler) handler.hasHeld = true;
-  const sent = gate.hold(call, sizeOf(args), "event").catch(gate.report);
+  const sent = gate.hold(leave, sizeOf(args), "event").catch(gate.report);
   // A transaction that awaits the closing of a socket would wait for itself.
   return gate.transactions.current ? Promise.resolve() : sent;
 }

@@ -86,7 +86,8 @@ async function settle(handler, receipts) {
   let written;
   void statements?.then(() => (written = statements));
   gate.finished.set(finished, () => !gate.transactions.isWanted && handler.statements === written && handler.openWrites === 0);
-  const settled = gate.hold(() => (gate.finished.delete(finished), forget(gate, receipts)), 0, "own", finished).catch(report);
+  const hold = () => gate.hold(() => (gate.finished.delete(finished), forget(gate, receipts)), 0, "own", finished);
+  const settled = (gate.ownTransactions.beforeOutput(handler)?.then(hold) ?? hold()).catch(report);
   try {
     gate.ctx.waitUntil(settled.then(() => null));
   } catch {
@@ -316,7 +317,8 @@ function completeMessage(gate, id, complete) {
     if (gate.mayKeepMessages || gate.tries.has(MESSAGE + id)) await forget(gate, [MESSAGE + id]);
     return result;
   };
-  return gate.hold(() => gate.track(remove()), 0, "own", gate.transactions.isWanted || gate.isWorkflow ? undefined : { message });
+  const hold = () => gate.hold(() => gate.track(remove()), 0, "own", gate.transactions.isWanted || gate.isWorkflow ? undefined : { message });
+  return gate.ownTransactions.beforeOutput(gate.database.caller())?.then(hold) ?? hold();
 }
 
 /** @param {Native} native */

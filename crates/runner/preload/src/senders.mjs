@@ -80,8 +80,9 @@ function ownWait(handler, callsActor, bytes) {
   handler.hasSent = true;
   handler.attempt?.beforeRequest?.();
   const span = gate.transactions.of(handler);
-  if (span) return span.prepared;
-  return gate.transactions.includes(handler) || gate.mayPassTransaction(handler) ? undefined : gate.confirm(callsActor, bytes);
+  const commit = span ? span.prepared : gate.transactions.includes(handler) || gate.mayPassTransaction(handler) ? undefined : gate.confirm(callsActor, bytes);
+  const own = gate.ownTransactions.beforeOutput(handler);
+  return own ? Promise.all([commit, own]) : commit;
 }
 
 /** @param {Handler} handler */
