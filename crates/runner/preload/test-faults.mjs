@@ -44,29 +44,25 @@ export const faults = {
     const textOf = async (response) => Buffer.from(await response.arrayBuffer()).toString("latin1");
     assert.match(await textOf(await answer({})), /called_not_found/);
     const json = (group, code) => JSON.stringify({ group, code, message: "" });
-    const bare = (group, code) => `\x04\0\x05${group}${String.fromCharCode(code.length)}${code}\0\0\0`;
-    const cbor = (group, code) => `\xa3egroupe${group}dcode${String.fromCharCode(...(code.length < 24 ? [0x60 + code.length] : [0x78, code.length]))}${code}gmessage\x60`;
-    for (const encode of [json, bare, cbor]) {
-      for (const [status, group, code, prefix] of [
-        [404, "actor", "not_found", "called_"],
-        [500, "actor", "dropped_reply", "called_"],
-        [503, "guard", "actor_ready_timeout", "called_"],
-        [503, "guard", "actor_stopped_while_waiting", "called_"],
-        [503, "guard", "service_unavailable", ""],
-        [404, "users", "not_found", ""],
-        [200, "actor", "not_found", ""],
-      ]) {
-        const chunks = [...encode(group, code)];
-        const headers = { "content-length": `${chunks.length}`, "content-type": `application/${encode === json ? "json" : "octet-stream"}` };
-        const response = await answer({ status, chunks, headers });
-        assert.deepEqual([response.status, await textOf(response)], [status, encode(group, prefix + code)]);
-      }
+    for (const [status, group, code, prefix, type = "application/json"] of [
+      [404, "actor", "not_found", "called_"],
+      [404, "actor", "not_found", "called_", "text/plain"],
+      [500, "actor", "dropped_reply", "called_"],
+      [503, "guard", "actor_ready_timeout", "called_"],
+      [503, "guard", "actor_stopped_while_waiting", "called_"],
+      [404, "users", "not_found", ""],
+      [200, "actor", "not_found", ""],
+    ]) {
+      const chunks = [...json(group, code)];
+      const response = await answer({ status, chunks, headers: { "content-length": `${chunks.length}`, "content-type": type } });
+      assert.deepEqual([response.status, await textOf(response)], [status, json(group, prefix + code)]);
     }
     const refused = await answer({ status: 503, chunks: ["no"], headers: { "x-rivet-error": "envoy.actor_not_found" } });
     assert.equal(await refused.text(), "no");
     // RivetKit 2.3.11 cannot stream, and a handle by key reads each failure to its end.
-    for (const chunk of VERSION === "2.3.11" ? [] : ["data: 1\n\n", '{"line":1}\n{"line":2}\n']) {
-      const { body } = await answer({ status: 500, chunks: [chunk], isEndless: true }, client.forwarding.getForId(await handle.resolve()));
+    if (VERSION !== "2.3.11") {
+      const [chunk, headers] = ["data: 1\n\n", { "content-type": "text/event-stream" }];
+      const { body } = await answer({ status: 500, chunks: [chunk], headers, isEndless: true }, client.forwarding.getForId(await handle.resolve()));
       const reader = body.getReader();
       assert.equal(Buffer.from((await reader.read()).value).toString(), chunk);
       await reader.cancel();

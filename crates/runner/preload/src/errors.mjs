@@ -20,7 +20,7 @@ const REPORTED_MAX = 4000;
 /** The codes of the preload's own errors, in any process. They have the group of a `UserError`, but are no decision of the program. `run_error.rs` lists them, too. */
 const OWN_CODES = /** @type {const} */ (["actor_overloaded", "node_too_old", "not_a_retry", "queue_not_declared", "state_too_large", "transaction_left_open"]);
 /** The errors after which RivetKit's client sends its call again, up to 60 times. It takes them to mean that the call has not run. */
-const REPEATED = new RegExp(
+export const REPEATED = new RegExp(
   "^(actor\\.(destroyed_.*|destroying|dropped_reply|not_configured|not_found|restarting|starting|stopping)|guard\\.(actor_ready_timeout|actor_runner_failed|" +
     "actor_stopped_while_waiting|actor_wake_retries_exceeded|gateway_response_start_timeout|service_unavailable|tunnel_.*))$",
 );

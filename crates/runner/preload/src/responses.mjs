@@ -1,78 +1,33 @@
 // Renames the error in a response of `onRequest`, if RivetKit's client or a node would take it to mean that the request has not run.
 //
-// Invariant: no other response changes, and no head waits for its body. Chunks wait only while they may be such an error.
+// Invariant: no other response changes, and no head waits for its body.
+// Only JSON matters: the client's `fetch` names no encoding, so that is how nodes and runners write their errors for it.
 
 import { Buffer } from "node:buffer";
+import { REPEATED } from "./errors.mjs";
 /** @import { Callback, Native } from "./wrap.mjs" */
 
-/** The client repeats a `fetch` after these, whatever the status outside 2xx. The last one is for the node (`was_held_back`). */
-const REPEATED = new RegExp(
-  "^(actor\\.(destroyed_.*|destroying|dropped_reply|not_configured|not_found|starting|stopping)|" +
-    "guard\\.(actor_ready_timeout|actor_runner_failed|actor_stopped_while_waiting))$",
-);
-const PREFIX = "called_";
-/** The most bytes of such an error. In BARE and CBOR, its group and its code are within the first `NAMES_MAX`. */
-const [ERROR_MAX, NAMES_MAX] = [64 * 1024, 128];
-/** A body begins with a version in BARE, and with a map in CBOR. */
-// eslint-disable-next-line no-control-regex
-const [BARE, CBOR] = [/^[\x01-\x04](\0|$)/, /^[\xa2-\xb9]/];
+/** The most bytes of such an error. */
+const ERROR_MAX = 64 * 1024;
 
-/** @param {string} text */
-function parsed(text) {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
-}
-
-/** @type {(text: string) => Buffer} Of less than 128 bytes. */
-const inBare = (text) => Buffer.from([text.length, ...Buffer.from(text)]);
-/** @type {(text: string) => Buffer} Of less than 256 bytes. */
-const inCbor = (text) => Buffer.from([...(text.length < 24 ? [0x60 + text.length] : [0x78, text.length]), ...Buffer.from(text)]);
-
-/**
- * The body with the new code, if it is such an error in any encoding.
- * @param {Buffer} body
- */
+/** @param {Buffer} body Returns it with the new code, if it is such an error. */
 function renamed(body) {
-  if (body.length > ERROR_MAX) return undefined;
-  const start = body.toString("latin1", 0, NAMES_MAX);
-  /** @type {(at: number, length: number) => string} */
-  const after = (at, length) => start.slice(at + 1, at + 1 + length);
-  /** @type {(group: string | undefined, code: string, at: number, encode: typeof inBare) => Buffer | undefined} */
-  const replace = (group, code, at, encode) =>
-    REPEATED.test(`${group}.${code}`) ? Buffer.concat([body.subarray(0, at), encode(PREFIX + code), body.subarray(at + encode(code).length)]) : undefined;
-  if (BARE.test(start)) {
-    const at = 3 + body[2];
-    return replace(after(2, body[2]), after(at, body[at]), at, inBare);
+  try {
+    const error = JSON.parse(body.toString());
+    return REPEATED.test(`${error.group}.${error.code}`) ? Buffer.from(JSON.stringify({ ...error, code: `called_${error.code}` })) : body;
+  } catch {
+    return body;
   }
-  if (CBOR.test(start)) {
-    // Each text follows its length: "d" stands for 4, "e" for 5, and "x" for that in the next byte.
-    const at = start.indexOf("dcode") + "dcode".length;
-    const code = start[at] === "x" ? after(at + 1, body[at + 1]) : after(at, body[at] - 0x60);
-    return replace(/egroupe(.{5})/.exec(start)?.[1], code, at, inCbor);
-  }
-  const error = parsed(body.toString());
-  const isRepeated = typeof error?.group === "string" && typeof error.code === "string" && REPEATED.test(`${error.group}.${error.code}`);
-  return isRepeated ? Buffer.from(JSON.stringify({ ...error, code: PREFIX + error.code })) : undefined;
 }
 
-/** @param {Buffer} start That of a body. */
-function mayBeError(start) {
-  if (start.length > ERROR_MAX) return false;
-  if (renamed(start)) return true;
-  const text = start.toString("latin1");
-  if (BARE.test(text) || CBOR.test(text)) return start.length < NAMES_MAX;
-  // An object that has not ended yet.
-  return /^\s*(\{|$)/.test(text) && !parsed(text) && !parsed(text.split("\n", 1)[0]);
-}
+/** @type {(response: Native) => boolean} The client parses each body outside 2xx, whatever its type. A stream of events may never end. */
+const mayBeError = (response) => response?.status >= 300 && !response.headers["content-type"]?.startsWith("text/event-stream");
 
 /**
  * @param {Native} stream
- * @param {Promise<boolean>} hasFailed RivetKit begins to write before it tells the status.
+ * @param {Promise<boolean>} holds RivetKit begins to write before it tells the status.
  */
-function renaming(stream, hasFailed) {
+function renaming(stream, holds) {
   /** @type {Buffer | undefined} The body so far, while it may be such an error. */
   let held = Buffer.alloc(0);
   /** @param {Buffer | undefined} bytes */
@@ -81,12 +36,12 @@ function renaming(stream, hasFailed) {
     cancelled: () => stream.cancelled(),
     /** @param {Uint8Array} chunk */
     async write(chunk) {
-      if (!held || !(await hasFailed)) return ((held = undefined), stream.write(chunk));
+      if (!held || !(await holds)) return ((held = undefined), stream.write(chunk));
       held = Buffer.concat([held, chunk]);
-      if (!mayBeError(held)) await release(held);
+      if (held.length > ERROR_MAX) await release(held);
     },
     async end() {
-      if (held) await release(renamed(held) ?? held);
+      if (held) await release(renamed(held));
       return stream.end();
     },
     /** @param {string} message */
@@ -106,18 +61,18 @@ export function withRenamedErrors({ onRequest }) {
   return {
     async onRequest(error, payload) {
       if (!payload?.request || payload.request.uri.startsWith("/inspector/")) return onRequest(error, payload);
-      /** @type {(hasFailed: boolean) => void} */
+      /** @type {(holds: boolean) => void} */
       let tell = () => {};
       const stream = payload.responseBodyStream && renaming(payload.responseBodyStream, new Promise((resolve) => (tell = resolve)));
       let response;
       try {
         response = await onRequest(error, stream ? { ...payload, responseBodyStream: stream } : payload);
       } finally {
-        tell(response?.status >= 300);
+        tell(mayBeError(response));
       }
-      if (response?.status >= 300 && response.body) response.body = renamed(Buffer.from(response.body)) ?? response.body;
+      if (mayBeError(response) && response.body?.length <= ERROR_MAX) response.body = renamed(Buffer.from(response.body));
       // With this header, a runner tells its node that a request has not reached the actor.
-      if (response?.status === 503) response.headers["x-rivet-error"] &&= response.headers["x-rivet-error"].replace(/^envoy\.(?=actor_)/, `$&${PREFIX}`);
+      if (response?.status === 503) response.headers["x-rivet-error"] &&= response.headers["x-rivet-error"].replace(/^envoy\.(?=actor_)/, "$&called_");
       return response;
     },
   };
