@@ -158,6 +158,7 @@ export const faultActors = {
   }),
   room: room({}),
   hibernatingRoom: room({ canHibernateWebSocket: true }),
+  cloakroom: actor({ connState: {}, onWebSocket: (_, socket) => socket.send("hello"), actions: { read: () => 0 } }),
   doorman: actor({ db: db({}), onConnect: (c) => c.db.execute("SELECT 1"), onDisconnect() {}, actions: { read: () => 0 } }),
   hoarder: actor({
     state: { text: "" },

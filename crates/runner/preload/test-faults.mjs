@@ -109,6 +109,13 @@ export const faults = {
       assert.equal(relay.commits(id), before);
     }
   },
+  async "a type without onDisconnect stores no connection"(key) {
+    const { id } = await open("cloakroom", key);
+    const before = relay.commits(id);
+    const socket = await rawSocket(asUser("cloakroom", key, "a"));
+    assert.equal(relay.commits(id), before);
+    socket.close();
+  },
   async "a state that is too large is refused and undone"(key) {
     const { handle, id } = await open("hoarder", key);
     await handle.fill(5);

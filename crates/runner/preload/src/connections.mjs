@@ -9,6 +9,7 @@ import { Attempt } from "./attempts.mjs";
 import { sharesCommits } from "./finished.mjs";
 import { handlers } from "./handler.mjs";
 import { gateOf } from "./ownership.mjs";
+import { lacksOnDisconnect } from "./probe.mjs";
 /** @import { Finished } from "./finished.mjs" */
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Handler } from "./handler.mjs" */
@@ -131,6 +132,9 @@ export async function untilDisconnected(gate) {
  */
 export function withLostConnections({ onMigrate, onBeforeActorStart, onConnect, onDisconnectFinal }, asHandler) {
   if (!onDisconnectFinal) return {};
+  // A row has the parameters, which may be tokens, so only the hook justifies it. Rows of earlier code are still deleted.
+  let storesRows = true;
+  void lacksOnDisconnect(onDisconnectFinal).then((lacks) => (storesRows = !lacks));
   /** @type {Callback} */
   const disconnect = (error, payload) => {
     if (payload) rowsOf(gateOf(payload.ctx)).release(payload.conn);
@@ -150,6 +154,7 @@ export function withLostConnections({ onMigrate, onBeforeActorStart, onConnect, 
       await Promise.race([all, delay(START_WAIT_MS, undefined, { ref: false })]);
     },
     async onConnect(error, payload) {
+      if (!storesRows) return void (await onConnect?.(error, payload));
       const [gate, handler] = [gateOf(payload.ctx), /** @type {Handler} */ (handlers.getStore())];
       const [rows, isSocket] = [rowsOf(gate), "sec-websocket-key" in (payload.request?.headers ?? {})];
       // RivetKit itself stores a connection that hibernates, and the state of a workflow.

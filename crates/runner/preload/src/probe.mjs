@@ -1,4 +1,4 @@
-// Tries whether RivetKit keeps an actor's state where the gate looks for changes, and finds the class of `c`.
+// Tries whether RivetKit keeps an actor's state where the gate looks for changes, finds the class of `c`, and tells whether a type has `onDisconnect`.
 //
 // That place is a private field. The trial gives RivetKit's encoder a context without an actor, so
 // it needs no node, and runs no code of the program.
@@ -9,6 +9,7 @@ import { Buffer } from "node:buffer";
 /** `{ a: 0 }` in CBOR. */
 const TRIAL_STATE = [0xa1, 0x61, 0x61, 0x00];
 const TRIAL_CHANGE = "changed by the preload";
+const TRIAL_CONTEXT = { actorId: () => "trial", runtimeState: () => ({ persistState: { state: {} } }) };
 
 /**
  * Returns what is wrong, if anything.
@@ -51,8 +52,34 @@ export function findContext(onQueueSend) {
       throw new Error("trial");
     },
   });
-  const ctx = { actorId: () => "trial", runtimeState: () => ({ persistState: { state: {} } }) };
-  onQueueSend?.(null, { ctx, request: { method: "GET", uri: "/" } }).catch(() => {});
+  onQueueSend?.(null, { ctx: TRIAL_CONTEXT, request: { method: "GET", uri: "/" } }).catch(() => {});
   Reflect.deleteProperty(Object.prototype, "conn");
   return found;
+}
+
+/**
+ * Whether a type certainly has no `onDisconnect`. RivetKit also has its callback for those with connection state or hibernation.
+ * It makes `c.conn`, and a second `conn` only for the hook. The trial fails there, before any code of the program.
+ * @param {Callback} onDisconnectFinal
+ */
+export function lacksOnDisconnect(onDisconnectFinal) {
+  let [hasEnded, undo] = [false, () => {}];
+  const fail = () => {
+    throw new Error("trial");
+  };
+  Reflect.defineProperty(Object.prototype, "conn", {
+    configurable: true,
+    set(/** @type {object} */ conn) {
+      const [type, field] = [Object.getPrototypeOf(conn), Object.getOwnPropertySymbols(conn)[0] ?? fail()];
+      Reflect.defineProperty(type, field, { configurable: true, set: fail });
+      undo = () => void Reflect.deleteProperty(type, field);
+      Object.assign(this, { dispose: () => (hasEnded = true) });
+    },
+  });
+  const result = onDisconnectFinal(null, { ctx: TRIAL_CONTEXT });
+  Reflect.deleteProperty(Object.prototype, "conn");
+  undo();
+  // It would have awaited a hook.
+  const hasEndedAtOnce = hasEnded;
+  return result.then(() => hasEndedAtOnce, () => false);
 }
