@@ -27,6 +27,9 @@ pub const NO_PUSH: &str =
 /// The text of the refusal of a destruction from Rust. The storage actor runs no TypeScript.
 pub const NO_DESTROY: &str = "this would skip the `onDestroy` of a TypeScript actor: call an action that uses `c.destroy()`, or use `clinch actors destroy`";
 
+/// The header with which a gateway asks the owner of a paused actor to destroy it without its `onDestroy`. No handle sends headers there.
+pub const SKIP_HOOK: &str = "x-clinch-skip-hook";
+
 /// The text of the refusal of a client's call that has reached a storage actor.
 pub const NOT_LEARNED: &str =
     "this gateway has not learned yet that the actor is a TypeScript actor: try again";

@@ -29,7 +29,7 @@ impl ClientContext {
         Some(percent_decode_str(value).decode_utf8_lossy().into_owned())
     }
 
-    /// Adds [`READ_ONLY`] or [`UNTRUSTED`].
+    /// Adds a header without content, such as [`READ_ONLY`] or [`UNTRUSTED`].
     pub fn mark(&mut self, header: &str) {
         self.headers.push((header.to_owned(), "1".to_owned()));
     }

@@ -97,6 +97,17 @@ fn rust_handle_by_id_can_neither_push_nor_destroy() -> anyhow::Result<()> {
     for refusal in refusals {
         assert!(refusal.is_some_and(|error| error.is("actor", "invalid_request")));
     }
+
+    run.advance(Duration::from_secs(5));
+    let pause = format!("POST /actors/{id}/pause?namespace=default");
+    assert_eq!(status_of(&mut run, pause)?, Some(200));
+    let refusal = run.at_first(|node, _| async move {
+        let handle = RawHandle::new(Arc::new(node.cluster().clone()), Target::Id(id));
+        handle.destroy().await.err()
+    })?;
+    assert!(refusal.is_some_and(|error| error.is("actor", "invalid_request")));
+    let skip = format!("DELETE /actors/{id}?skip-hook=true&namespace=default");
+    assert_eq!(status_of(&mut run, skip)?, Some(200));
     Ok(())
 }
 

@@ -234,13 +234,12 @@ impl RawHandle {
         Ok(self.call::<()>(Ok(CallOp::Create)).perform().await?.meta.actor)
     }
 
-    /// Destroys the actor permanently. A TypeScript actor refuses that: call an action that uses `c.destroy()`. Only a paused one
-    /// that is addressed by its id is destroyed, without its `onDestroy`.
+    /// Destroys the actor permanently. A TypeScript actor refuses that: call an action that uses `c.destroy()`.
     ///
     /// # Errors
     /// Any error of a call.
     pub async fn destroy(&self) -> Result<(), Error> {
-        // The owner of a paused one cannot tell this call from `clinch actors destroy --skip-hook`.
+        // An owner of release 0.1.3 would not refuse it.
         if self.is_hosted() {
             return Err(Error::invalid_request(hosted::NO_DESTROY));
         }

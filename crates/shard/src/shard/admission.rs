@@ -526,10 +526,7 @@ impl Shard {
             return self.repair_or_refuse(id, Repair::of_op(op), call, error);
         };
         call.mark = mark(&mut self.counts, id, &activation.meta.name, &op);
-        // A paused actor is in memory only for a repair, and takes further ones.
-        if let Some(error) = not_hosted::refusal(&activation.meta.name, &op, &call)
-            && !(matches!(op, CallOp::Destroy) && self.pauses.has(id))
-        {
+        if let Some(error) = not_hosted::refusal(&activation.meta.name, &op, &call, self.pauses.has(id)) {
             return self.answer(call, Err(error.into()));
         }
         let mut limit = activation.actor_type.options().queue_max;

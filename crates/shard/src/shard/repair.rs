@@ -13,6 +13,7 @@ use clinch_actor::{ActorType, Any, Durability, Error};
 use clinch_types::{ActorId, CallError, CallOp, CallReply, Version, code, codec, group, hosted, limits};
 
 use super::Shard;
+use crate::calls::not_hosted;
 use crate::diagnostics::misreads::Misread;
 use crate::runtime::run::panic_text;
 use crate::store::keys::{self, ActorRecord, KeyHash};
@@ -129,6 +130,10 @@ impl Shard {
             }
             Repair::Replace(state) => self.replace_stored(id, (&record, &head), call, &state),
             Repair::Destroy => {
+                let is_paused = self.pauses.has(id);
+                if let Some(error) = not_hosted::refusal(&record.name, &CallOp::Destroy, &call, is_paused) {
+                    return self.answer(call, Err(error.into()));
+                }
                 tracing::warn!(actor = %id, name = record.name, "an actor that cannot be woken is destroyed; `on_destroy` does not run");
                 let hash = KeyHash::of(&record.namespace, &record.name, &record.key);
                 // Without code, it is not known whether its connections have missed events.

@@ -10,7 +10,7 @@ use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clinch_runner::{HostedActor, OnDestroy, Runners, UnknownPools};
-use clinch_types::hosted::{is_built_in, is_hosted, shown_name};
+use clinch_types::hosted::{SKIP_HOOK, is_built_in, is_hosted, shown_name};
 use clinch_types::{
     ActorId, ActorInfo, ActorStatus, ActorView, CallError, CallOp, CallReply, Key, Target, code, group,
     limits,
@@ -474,7 +474,11 @@ async fn change(
     {
         match call::with_permit(gateway, gateway.config.call_timeout(), if_hosted(runners, &actor)).await {
             Err(error) if if_paused == IfPaused::AskOwner && error.error().is(group::ACTOR, code::PAUSED) => {
-                ask_owner(gateway, id, op).await?;
+                let mut asked = GatewayCall::new(Target::Id(id), op, gateway.config.call_timeout());
+                if matches!(asked.request.op, CallOp::Destroy) {
+                    asked.request.client.get_or_insert_default().mark(SKIP_HOOK);
+                }
+                call::send(gateway, asked).await?;
             }
             done => done?,
         }
