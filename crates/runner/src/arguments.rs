@@ -1,4 +1,4 @@
-//! Fits the arguments of a call from Rust to its runner, whose version only the node with its socket knows.
+//! Fits the arguments and the result of a call from Rust to its runner, whose version only the node with its socket knows.
 //!
 //! Invariant: the caller's node writes no markers. So a node of release 0.1.3, which ignores the header, passes the arguments on as they are.
 
@@ -7,12 +7,17 @@ use clinch_types::ActorError;
 use crate::protocol::{Headers, Protocol};
 use crate::runners::ActionCodec;
 
-/// Tells the node of the runner that the body has no markers.
+/// Tells the other node that the body of a request or response has no markers.
 const UNMARKED: &str = "x-clinch-from-rust";
 
-/// At the node of the caller.
+/// For a request at the node of the caller, and for its response at the node of the runner.
 pub(crate) fn announce(headers: &mut Headers) {
     headers.push((UNMARKED.to_owned(), "1".to_owned()));
+}
+
+/// Whether [`announce`] has added its header.
+pub(crate) fn is_unmarked(headers: &Headers) -> bool {
+    headers.iter().any(|(name, _)| name == UNMARKED)
 }
 
 /// At the node of the runner. Returns the body to pass on.
@@ -25,7 +30,7 @@ pub(crate) fn fit(
     let before = headers.len();
     headers.retain(|(name, _)| name != UNMARKED);
     match body {
-        Some(body) if headers.len() < before && protocol.reads_markers() => {
+        Some(body) if headers.len() < before && protocol.has_markers() => {
             (codec.with_markers)(&body).map(Some)
         }
         body => Ok(body),
@@ -41,7 +46,7 @@ mod tests {
         let codec = ActionCodec {
             request: |_, _| unreachable!(),
             with_markers: |_| Ok(b"marked".to_vec()),
-            result: |_, _| unreachable!(),
+            result: |_, _, _| unreachable!(),
         };
         for (protocol, is_from_rust, expected) in [
             (Protocol::Runner7, true, "plain"),

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::arguments::is_unmarked;
 use crate::callers::not_executed;
 use crate::protocol::{RequestHead, ResponseHead};
 use crate::runners::Runners;
@@ -216,7 +217,7 @@ impl KeyedCall {
     fn answer_in(&self, head: &ResponseHead) -> Answer {
         match self.key.is_http {
             true => codec::encode(head).map_err(broken),
-            false => (self.runners.codec.result)(head.status, &head.body),
+            false => (self.runners.codec.result)(head.status, &head.body, !is_unmarked(&head.headers)),
         }
     }
 

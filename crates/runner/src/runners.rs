@@ -69,8 +69,8 @@ pub struct ActionCodec {
     pub request: fn(&str, &[u8]) -> Result<Request, ActorError>,
     /// The body of that request for a runner that reads markers.
     pub with_markers: fn(&[u8]) -> Result<Vec<u8>, ActorError>,
-    /// The result in a response with this status and body.
-    pub result: fn(u16, &[u8]) -> Result<Vec<u8>, ActorError>,
+    /// The result in a response with this status and body. The flag says whether that has markers.
+    pub result: fn(u16, &[u8], bool) -> Result<Vec<u8>, ActorError>,
 }
 
 /// The parts of a node that [`Runners`] uses.

@@ -45,7 +45,7 @@ fn request(action: &str, args: &[u8]) -> Result<Request, ActorError> {
     })
 }
 
-fn result(status: u16, body: &[u8]) -> Result<Vec<u8>, ActorError> {
+fn result(status: u16, body: &[u8], has_markers: bool) -> Result<Vec<u8>, ActorError> {
     let unreadable = |error: CborError| {
         let message =
             format!("the runner has answered with status {status}, and its answer cannot be read: {error}");
@@ -60,7 +60,7 @@ fn result(status: u16, body: &[u8]) -> Result<Vec<u8>, ActorError> {
         return Err(ActorError::new(group::MESSAGE, code::OUTGOING_TOO_LONG, message));
     }
     let value = |name| -> Result<Option<Vec<u8>>, CborError> {
-        let item = cbor::field(body, name)?.map(|range| rewrite::inbound(&body[range], true));
+        let item = cbor::field(body, name)?.map(|range| rewrite::inbound(&body[range], has_markers));
         Ok(item.transpose()?.map(Cow::into_owned))
     };
     if status == 200 {
@@ -92,6 +92,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn result_is_read_as_a_marker_only_if_its_runner_writes_them() {
+        let pair = |first: &str| {
+            let mut out = Vec::new();
+            cbor::head(&mut out, cbor::ARRAY, 2);
+            cbor::text(&mut out, first);
+            cbor::text(&mut out, "tea");
+            out
+        };
+        let mut body = Vec::new();
+        cbor::head(&mut body, cbor::MAP, 1);
+        cbor::text(&mut body, "output");
+        body.extend(pair("$$5"));
+        assert_eq!(result(200, &body, true).unwrap(), pair("$5"));
+        assert_eq!(result(200, &body, false).unwrap(), pair("$$5"));
+    }
+
+    #[test]
     fn error_of_the_preload_is_no_refusal_of_the_program() {
         for (name, expected) in [("actor_overloaded", group::INTERNAL), ("sold_out", group::USER)] {
             let mut body = Vec::new();
@@ -99,7 +116,7 @@ mod tests {
             for text in ["group", "user", "code", name] {
                 cbor::text(&mut body, text);
             }
-            let error = result(400, &body).unwrap_err();
+            let error = result(400, &body, true).unwrap_err();
             assert_eq!((error.group.as_str(), error.code.as_str()), (expected, name));
         }
     }

@@ -258,6 +258,7 @@ impl Runners {
                 Err(error) => return Ok(Err(error)),
             }
         }
-        Ok((self.codec.result)(response.status, &response.body))
+        let has_markers = !crate::arguments::is_unmarked(&response.headers);
+        Ok((self.codec.result)(response.status, &response.body, has_markers))
     }
 }

@@ -55,8 +55,8 @@ impl Protocol {
         self >= Self::Envoy8
     }
 
-    /// Whether the runner reads `["$x", y]` in CBOR as a marker. The earlier versions do not, nor does the crate for Rust, which has the last.
-    pub(crate) fn reads_markers(self) -> bool {
+    /// Whether the runner reads and writes markers in CBOR: `["$x", y]`. The earlier versions do not, nor does the crate for Rust, which has the last.
+    pub(crate) fn has_markers(self) -> bool {
         matches!(self, Self::Envoy6 | Self::Envoy8)
     }
 

@@ -89,6 +89,8 @@ enum Kind {
     Request {
         began: Instant,
         is_action: bool,
+        /// Whether its caller in Rust must be told that the response has no markers.
+        is_unmarked: bool,
         /// Before version 8, a streamed body is collected here.
         collected: Option<Box<(RequestHead, Vec<u8>)>>,
     },
@@ -208,7 +210,13 @@ impl Tunnels {
         Some(tunnel)
     }
 
-    pub(super) fn request(&mut self, downlink: Downlink, head: RequestHead, body: Option<Vec<u8>>) {
+    pub(super) fn request(
+        &mut self,
+        downlink: Downlink,
+        head: RequestHead,
+        body: Option<Vec<u8>>,
+        is_unmarked: bool,
+    ) {
         let (began, is_action) = (Instant::now(), head.path.starts_with("/action/"));
         if body.is_none() {
             downlink.send(Down::Passed);
@@ -230,6 +238,7 @@ impl Tunnels {
             Kind::Request {
                 began,
                 is_action,
+                is_unmarked,
                 collected,
             },
             first,
@@ -354,7 +363,10 @@ impl Tunnels {
                 return tunnel.downlink.send(Down::CancelBody);
             }
             (Output::Ack(index), Kind::WebSocket { .. }) => return tunnel.downlink.send(Down::Ack(index)),
-            (Output::Response(head), Kind::Request { .. }) => {
+            (Output::Response(mut head), Kind::Request { is_unmarked, .. }) => {
+                if *is_unmarked {
+                    crate::arguments::announce(&mut head.headers);
+                }
                 tunnel.kind = Kind::Response(0, 0);
                 self.unanswered -= 1;
                 response(head)
