@@ -3,8 +3,8 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
-import { EARLY_MS, open } from "./test-clients.mjs";
-import { PORT, client, relay } from "./test-harness.mjs";
+import { EARLY_MS, ignore, next, open } from "./test-clients.mjs";
+import { PORT, PRELOAD, client, connectRunner, kill, relay } from "./test-harness.mjs";
 
 /** Longer than the limits of the hooks of `lobby`. */
 const STALL_MS = 1200;
@@ -45,3 +45,23 @@ export const handshakes = {
     await assert.rejects(handle.read(), timeout);
   },
 };
+
+/** It cuts the socket of its runner, so no other test may run beside it. */
+export async function handshakesEndWithTheirGeneration() {
+  const runner = await connectRunner(PRELOAD);
+  try {
+    const { handle, id } = await open("lobby", "waiting handshakes");
+    const offers = ["rivet", "rivet_encoding.json", `rivet_conn_params.${encodeURIComponent('{"loginMs":300}')}`];
+    const sockets = Array.from({ length: 40 }, () => new relay.WebSocket(`ws://127.0.0.1:${PORT}/gateway/${id}/connect`, offers).on("error", ignore));
+    await Promise.race(sockets.map((socket) => next(socket, "message")));
+    // The node would send one that it has not passed on yet to the next generation.
+    await delay(EARLY_MS);
+    for (const socket of relay.sockets.clients) socket.terminate();
+    await once(relay, "runner admitted");
+    await handle.read();
+    await delay(STALL_MS);
+    assert.equal(await handle.read(), 0);
+  } finally {
+    await kill(runner);
+  }
+}

@@ -157,6 +157,11 @@ export function errorForCaller(code, message) {
   return new Error(ERROR_PREFIX + JSON.stringify({ group: "user", code, message, public: true }));
 }
 
+/** For a WebSocket. RivetKit's client would connect again. */
+export function generationEnded() {
+  return new Error(ERROR_PREFIX + JSON.stringify({ group: "actor", code: "restarting", message: "the connection is of a generation that has ended" }));
+}
+
 /** @param {boolean} isHttp Such a call is sent again by its node (`socket/tunnels.rs`), or else by RivetKit's client. */
 export function notBegun(isHttp) {
   const [group, code] = isHttp ? ["guard", "actor_stopped_while_waiting"] : ["actor", "restarting"];

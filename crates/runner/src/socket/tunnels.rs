@@ -22,6 +22,8 @@ pub(crate) const PIECE_MAX: usize = 8 << 20;
 const NO_RERUN: &str = "x-clinch-marked";
 /// The requests that get that header. The preload cannot tell the last kind, which is raw, from an action.
 const NO_RERUN_PATHS: [&str; 3] = ["/action/", "/queue/", "/request/action/"];
+/// Lets the preload refuse a WebSocket that the runner opens only in a later generation. Numbers of generations can repeat after an import.
+const GENERATION_TAG: &str = "x-clinch-generation-tag";
 /// Begins the error with which a runner refuses a request or a WebSocket that has not reached its actor.
 const NOT_REACHED: &str = "envoy.actor_";
 
@@ -31,6 +33,12 @@ pub(super) fn announce_no_rerun(head: &mut RequestHead) {
         head.headers.retain(|(name, _)| name != NO_RERUN);
         head.headers.push((NO_RERUN.to_owned(), "1".to_owned()));
     }
+}
+
+/// Adds [`GENERATION_TAG`] to a WebSocket for a durable runner.
+pub(super) fn add_tag(headers: &mut Headers, tag: u128) {
+    headers.retain(|(name, _)| name != GENERATION_TAG);
+    headers.push((GENERATION_TAG.to_owned(), format!("{tag:x}")));
 }
 
 /// The reason after which RivetKit's clients connect again.
