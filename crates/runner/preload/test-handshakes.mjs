@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
-import { EARLY_MS, ignore, next, open } from "./test-clients.mjs";
+import { EARLY_MS, ignore, letProceed, next, open } from "./test-clients.mjs";
 import { PORT, PRELOAD, client, connectRunner, kill, relay } from "./test-harness.mjs";
 
 /** Longer than the limits of the hooks of `lobby`. */
@@ -36,6 +36,15 @@ export const handshakes = {
     await delay(EARLY_MS);
     relay.release(id);
     assert.equal(await handle.read(), 0);
+  },
+  async "onDisconnect runs for an HTTP call whose caller has left"(key) {
+    const { handle, id } = await open("lobby", key);
+    const [caller, headers] = [new AbortController(), { "x-rivet-encoding": "json", "x-rivet-conn-params": "{}" }];
+    fetch(`http://127.0.0.1:${PORT}/gateway/${id}/action/linger`, { method: "POST", headers, body: '{"args":[]}', signal: caller.signal }).catch(ignore);
+    while ((await handle.read()) === 0) await delay(20);
+    caller.abort();
+    letProceed(await delay(EARLY_MS, key));
+    while ((await handle.read()) === 1) await delay(100);
   },
   async "a slow hook has its timeout"(key) {
     const handle = client.lobby.getOrCreate([key], { params: { loginMs: 60_000 } });

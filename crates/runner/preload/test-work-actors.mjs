@@ -2,6 +2,7 @@
 
 import { AsyncResource } from "node:async_hooks";
 import { once } from "node:events";
+import fs from "node:fs";
 import http from "node:http";
 import net from "node:net";
 import { setTimeout as delay } from "node:timers/promises";
@@ -163,7 +164,12 @@ export const workActors = {
     createConnState: (_, params) => delay(params?.loginMs ?? 0, {}),
     onConnect: (c, conn) => void (conn.params && c.state.users++),
     onDisconnect: (c, conn) => void (conn.params && c.state.users--),
-    actions: { read: (c) => c.state.users },
+    actions: {
+      read: (c) => c.state.users,
+      async linger(c) {
+        while (!fs.existsSync(c.key[0])) await delay(20);
+      },
+    },
   }),
   private: worker({
     run: (c) => loop(c, "jobs", false),

@@ -34,6 +34,11 @@ impl RunnerInfo {
         self.release() >= Some((3, 0))
     }
 
+    /// Whether its RivetKit may be told that a caller has left. 2.3 would let the call run on, and never end its connection.
+    pub(crate) fn can_abort_calls(&self) -> bool {
+        self.release() != Some((2, 3))
+    }
+
     /// Whether its RivetKit has a hook for forks.
     pub(crate) fn knows_forks(&self) -> bool {
         self.release() >= Some((3, 1))

@@ -68,7 +68,8 @@ pub(super) struct Effects {
 pub(super) struct Tunnels {
     to: Recipient,
     protocol: Protocol,
-    /// Most bytes of a message to a client.
+    /// Whether the runner is told that the caller of an action or message has left.
+    aborts_calls: bool,
     open: BTreeMap<TunnelId, Tunnel>,
     /// WebSockets from before this generation whose gateway has not resumed them yet, with what the actor has sent meanwhile.
     restored: BTreeMap<TunnelId, Vec<(Output, Share)>>,
@@ -99,6 +100,8 @@ enum Kind {
         is_action: bool,
         /// Whether its caller in Rust must be told that the response has no markers.
         is_unmarked: bool,
+        /// Whether the tunnel stays until the response, also without its caller.
+        outlives_caller: bool,
         /// Before version 8, a streamed body is collected here.
         collected: Option<Box<(RequestHead, Vec<u8>)>>,
     },
@@ -110,10 +113,16 @@ enum Kind {
 }
 
 impl Tunnels {
-    pub(super) fn new(to: Recipient, protocol: Protocol, restored: &[Hibernating]) -> Self {
+    pub(super) fn new(
+        to: Recipient,
+        protocol: Protocol,
+        aborts_calls: bool,
+        restored: &[Hibernating],
+    ) -> Self {
         Self {
             to,
             protocol,
+            aborts_calls,
             open: BTreeMap::new(),
             restored: restored.iter().map(|(id, _)| (*id, Vec::new())).collect(),
             recent: VecDeque::new(),
@@ -226,6 +235,8 @@ impl Tunnels {
         is_unmarked: bool,
     ) {
         let (began, is_action) = (Instant::now(), head.path.starts_with("/action/"));
+        let is_call = is_action || head.path.starts_with("/queue/");
+        let outlives_caller = is_call && body.is_some() && !self.aborts_calls;
         if body.is_none() {
             downlink.send(Down::Passed);
         }
@@ -247,6 +258,7 @@ impl Tunnels {
                 began,
                 is_action,
                 is_unmarked,
+                outlives_caller,
                 collected,
             },
             first,
@@ -293,6 +305,11 @@ impl Tunnels {
         let Some(tunnel) = self.open.get_mut(&id) else {
             return;
         };
+        if matches!(up, Up::Close(_))
+            && matches!(tunnel.kind, Kind::Request { outlives_caller, .. } if outlives_caller)
+        {
+            return tunnel.downlink.forget();
+        }
         tunnel.index = tunnel.index.wrapping_add(1);
         let input = match (up, &mut tunnel.kind) {
             (Up::Close(close), kind) => {
@@ -371,6 +388,11 @@ impl Tunnels {
                 return tunnel.downlink.send(Down::CancelBody);
             }
             (Output::Ack(index), Kind::WebSocket { .. }) => return tunnel.downlink.send(Down::Ack(index)),
+            (Output::Response(head), Kind::Request { .. })
+                if head.has_chunks && tunnel.downlink.has_ended() =>
+            {
+                return self.abort(id, "the caller has left");
+            }
             (Output::Response(mut head), Kind::Request { is_unmarked, .. }) => {
                 if *is_unmarked {
                     crate::arguments::announce(&mut head.headers);

@@ -209,6 +209,10 @@ impl Downlink {
         self.0.send(down, share);
     }
 
+    pub(crate) fn has_ended(&self) -> bool {
+        self.0.has_ended.load(Ordering::Acquire)
+    }
+
     /// The gateway has closed the tunnel.
     pub(crate) fn forget(&self) {
         self.0.has_ended.store(true, Ordering::Release);
