@@ -34,7 +34,6 @@ pub use context::call_sessions::{CallSession, CallSessions};
 pub use context::causes::cause_in;
 pub use context::conn::{Access, CLOSE_REASON_MAX, Conn, ConnHooks, ConnSeat, Frame, Visit};
 pub use context::ctx::Ctx;
-pub use context::deliveries::Deliveries;
 pub use context::effects::{
     Audience, ConnOp, EFFECTS_MAX, Effects, EventOut, FireInfo, RunOutcome, RunRecord, ScheduleEntry,
     ScheduleId, ScheduleIdError, ScheduleOp, SendOut,

@@ -3,7 +3,6 @@
 //! Not here: receiving and settling messages (`queue`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -11,8 +10,6 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::deliveries::Delivery;
-use super::life::Life;
 use super::queue::MessageId;
 use super::queue_search::Starts;
 
@@ -30,49 +27,10 @@ pub struct Leases {
     pub(super) starts: Starts,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 struct Lease {
     token: u64,
     until: Instant,
-    /// While its receiver has the message, or a turn settles it.
-    delivery: Option<Delivery>,
-    is_settling: bool,
-}
-
-/// What the clones of a received message share. Once it is dropped, nobody works on the message.
-pub(super) struct Holder {
-    life: Arc<Life>,
-    place: (String, MessageId),
-    token: u64,
-}
-
-impl Holder {
-    pub(super) fn new(life: Arc<Life>, place: (String, MessageId), token: u64, delivery: Delivery) -> Self {
-        let holder = Self { life, place, token };
-        holder.change(|lease| lease.delivery = Some(delivery));
-        holder
-    }
-
-    /// A turn settles the message, and may end after the message is dropped.
-    pub(super) fn settles(&self) {
-        self.change(|lease| lease.is_settling = true);
-    }
-
-    fn change(&self, change: impl FnOnce(&mut Lease)) {
-        let mut held = self.life.leases().held.lock();
-        if let Some(lease) = held
-            .get_mut(&self.place)
-            .filter(|lease| lease.token == self.token)
-        {
-            change(lease);
-        }
-    }
-}
-
-impl Drop for Holder {
-    fn drop(&mut self) {
-        self.change(|lease| drop(lease.delivery.take_if(|_| !lease.is_settling)));
-    }
 }
 
 impl Leases {
@@ -123,8 +81,6 @@ impl Leases {
             Lease {
                 token,
                 until: now + time,
-                delivery: None,
-                is_settling: false,
             },
         );
         Some(token)

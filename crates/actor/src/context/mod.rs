@@ -6,7 +6,6 @@ pub(crate) mod conn;
 mod cron_time;
 pub(crate) mod ctx;
 pub(crate) mod delays;
-pub(crate) mod deliveries;
 pub(crate) mod effects;
 pub(crate) mod failed_send;
 pub(crate) mod kv;

@@ -18,8 +18,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::deliveries::Delivery;
-use super::leases::{Holder, Leases};
+use super::leases::Leases;
 use super::queue_search::Search;
 use super::turn::Effect;
 use crate::{ActionKind, Call, Ctx, Error, Origin, RawHandle, Turn, cbor};
@@ -443,32 +442,18 @@ impl<M: DeserializeOwned> Queue<M> {
             ));
         }
         let stop = self.turn.life.stop().clone();
-        let deliveries = self.turn.host.deliveries();
         loop {
-            let (changed, resumed) = (self.leases().notified(), deliveries.notified());
+            let changed = self.leases().notified();
             if stop.is_cancelled() {
                 return Ok(None);
             }
-            let is_over = until.is_some_and(|until| until <= Instant::now());
-            // A planned change waits for actions, and for a batch of which a part is held, so it does not pause those.
-            let goes_on = !self.turn.is_beside() || (is_over && self.leases().any());
-            let pausable = (!goes_on).then_some(self.turn.actor.id);
-            let wake = match self.look(true)? {
-                // The message has arrived in time, so the timeout does not end this wait.
-                Ok(_) if pausable.is_some_and(|actor| !deliveries.serves(actor)) => {
-                    until.filter(|_| !is_over)
-                }
+            let put_off = match self.look(true)? {
                 Ok(stored) => {
-                    // Another receiver may have taken the message since `look`, or a pause may have begun.
-                    let Some(token) = self.leases().take(&stored.queue, stored.id, self.lease) else {
-                        continue;
-                    };
-                    let Some(delivery) = deliveries.begin(pausable, self.lease) else {
-                        self.leases().give_back(&stored.queue, stored.id, token);
-                        continue;
-                    };
                     let has_cause = stored.cause.is_some();
-                    if let Some(message) = self.deliver(stored, token, delivery).await? {
+                    // Another receiver may have taken the message since `look`.
+                    if let Some(token) = self.leases().take(&stored.queue, stored.id, self.lease)
+                        && let Some(message) = self.deliver(stored, token).await?
+                    {
                         // The work on this message does not share its request id with the work before.
                         self.turn.pass_on_request();
                         self.turn
@@ -477,34 +462,27 @@ impl<M: DeserializeOwned> Queue<M> {
                     }
                     continue;
                 }
-                Err(_) if is_over => return Ok(None),
-                Err(soonest) => {
-                    let put_off = soonest.map(|at| {
-                        Instant::now() + Duration::from_millis(at.0.saturating_sub(self.turn.host.now().0))
-                    });
-                    [until, put_off, self.leases().next_end()]
-                        .into_iter()
-                        .flatten()
-                        .min()
-                }
+                Err(soonest) => soonest.map(|at| {
+                    Instant::now() + Duration::from_millis(at.0.saturating_sub(self.turn.host.now().0))
+                }),
             };
+            let wake = [until, put_off, self.leases().next_end()]
+                .into_iter()
+                .flatten()
+                .min();
+            if until.is_some_and(|until| until <= Instant::now()) {
+                return Ok(None);
+            }
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(None),
                 () = changed => {}
-                () = resumed => {}
                 () = sleep_until(wake) => {}
             }
         }
     }
 
-    async fn deliver(
-        &self,
-        stored: Stored,
-        token: u64,
-        delivery: Delivery,
-    ) -> Result<Option<Message<M>>, Error> {
-        let place = (stored.queue.clone(), stored.id);
+    async fn deliver(&self, stored: Stored, token: u64) -> Result<Option<Message<M>>, Error> {
         let message = Message {
             key: stored.key(&self.turn.actor),
             turn: self.turn.clone(),
@@ -513,7 +491,7 @@ impl<M: DeserializeOwned> Queue<M> {
             pushed: stored.pushed,
             retries: stored.retries,
             token,
-            holder: Arc::new(Holder::new(self.turn.life.clone(), place, token, delivery)),
+
             body: Arc::new(()),
         };
         match cbor::decode::<M>("the queue message", &stored.body) {
@@ -551,7 +529,6 @@ pub struct Message<M> {
     pushed: WallMs,
     retries: u32,
     token: u64,
-    holder: Arc<Holder>,
     key: u128,
     body: Arc<M>,
 }
@@ -561,7 +538,7 @@ impl<M> Clone for Message<M> {
         Self {
             turn: self.turn.clone(),
             queue: self.queue.clone(),
-            holder: self.holder.clone(),
+
             body: self.body.clone(),
             ..*self
         }
@@ -585,7 +562,6 @@ impl<M> Message<M> {
             pushed: self.pushed,
             retries: self.retries,
             token: self.token,
-            holder: self.holder,
             key: self.key,
             body: Arc::new(body),
         }
@@ -697,8 +673,6 @@ impl<M> Message<M> {
 
     fn settle_in<A>(&self, c: &Ctx<A>, how: Settle) -> Result<(), Error> {
         let turn = c.turn();
-        turn.record(self.op(turn.life.leases(), how)?)?;
-        self.holder.settles();
-        Ok(())
+        turn.record(self.op(turn.life.leases(), how)?)
     }
 }

@@ -141,10 +141,6 @@ pub trait Host: Send + Sync + 'static {
     fn call_sessions(&self) -> Option<&Arc<crate::CallSessions>> {
         None
     }
-    /// The messages that the actors of the shard work on.
-    fn deliveries(&self) -> Arc<crate::Deliveries> {
-        Arc::default()
-    }
     /// The actor's open connections, ordered by id, as of the last executed turn.
     fn conns(&self, actor: ActorId) -> Vec<Arc<ConnSeat>> {
         let _unused = actor;

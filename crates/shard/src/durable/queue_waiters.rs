@@ -66,10 +66,6 @@ impl QueueWaiters {
             .map(|waiter| waiter.call)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &QueueWaiter> {
-        self.waiting.values()
-    }
-
     pub(crate) fn len(&self) -> usize {
         self.waiting.len()
     }

@@ -10,8 +10,8 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use clinch_actor::database::{PageHead, PageStore};
 use clinch_actor::{
-    BoxFuture, CallSessions, Caller, ConnSeat, Deliveries, Error, Host, MessageId, ReadState, RunRecord,
-    ScheduleEntry, ScheduleId, Spawn, Stored, Turn, UpdateState,
+    BoxFuture, CallSessions, Caller, ConnSeat, Error, Host, MessageId, ReadState, RunRecord, ScheduleEntry,
+    ScheduleId, Spawn, Stored, Turn, UpdateState,
 };
 use clinch_types::{ActorId, CallError, Epoch, NodeId, WallMs, codec};
 use tokio::sync::oneshot;
@@ -62,7 +62,6 @@ pub(crate) struct ShardHost {
     /// `None` for a stale read, which no owner runs again.
     ownership: Option<Ownership>,
     sessions: OnceLock<Arc<CallSessions>>,
-    deliveries: OnceLock<Arc<Deliveries>>,
 }
 
 impl ShardHost {
@@ -79,7 +78,6 @@ impl ShardHost {
             epoch,
             seats: OpenConnections::default(),
             sessions: OnceLock::new(),
-            deliveries: OnceLock::new(),
         }
     }
 
@@ -154,10 +152,6 @@ impl PageStore for ShardHost {
 impl Host for ShardHost {
     fn troubles(&self) -> Option<&clinch_actor::trouble::Troubles> {
         Some(&self.context.troubles)
-    }
-
-    fn deliveries(&self) -> Arc<Deliveries> {
-        self.deliveries.get_or_init(Arc::default).clone()
     }
 
     fn now(&self) -> WallMs {

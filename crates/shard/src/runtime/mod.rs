@@ -7,7 +7,6 @@
 pub(crate) mod activation;
 pub(crate) mod actors;
 pub(crate) mod congestion;
-pub(crate) mod consumers;
 pub(crate) mod hooks;
 pub(crate) mod host;
 pub(crate) mod offload;

@@ -25,9 +25,9 @@ pub const WIND_DOWN_MAX: Duration = Duration::from_secs(31);
 const SLOW_KEPT: Duration = Duration::from_secs(600);
 const LONGEST_KEPT: Duration = Duration::from_secs(60);
 /// The time that a held call needs to reach the next owner, in addition to the time of its action.
-pub(super) const RESERVE: Duration = Duration::from_secs(2);
+const RESERVE: Duration = Duration::from_secs(2);
 /// A change counts as abandoned if it has not called [`SlowCalls::ask`] for this long.
-pub(super) const LAPSES_AFTER: Duration = Duration::from_secs(5);
+const LAPSES_AFTER: Duration = Duration::from_secs(5);
 /// Pause after an attempt that was given up. It doubles with each further one.
 const AGAIN_MIN: Duration = Duration::from_secs(2);
 const AGAIN_MAX: Duration = Duration::from_secs(30);
@@ -73,8 +73,6 @@ pub(crate) struct SlowCalls {
     /// When a change that can be postponed last called [`SlowCalls::ask`].
     asked: Option<Instant>,
     failures: u32,
-    /// How long the attempts of this change have lasted that were given up.
-    in_vain: Duration,
     again_at: Option<Instant>,
     interrupts_until: Option<Instant>,
     held: Vec<(ActorId, Work)>,
@@ -163,14 +161,10 @@ impl SlowCalls {
         self.interrupts_until = Some(Instant::now() + INTERRUPTS_FOR);
     }
 
-    /// Whether the change that is under way may cut work off.
-    pub(crate) fn may_interrupt(&self) -> bool {
-        self.stage.as_ref().is_some_and(|stage| stage.interrupts)
-    }
-
     /// Whether the last stage no longer waits for turns. It first gives fast turns half of its time.
     pub(crate) fn interrupts(&self) -> bool {
-        self.may_interrupt() && self.closed.is_some_and(|at| at.elapsed() >= LAST_STAGE_MAX / 2)
+        self.stage.as_ref().is_some_and(|stage| stage.interrupts)
+            && self.closed.is_some_and(|at| at.elapsed() >= LAST_STAGE_MAX / 2)
     }
 
     /// The last stage begins.
@@ -185,8 +179,7 @@ impl SlowCalls {
     }
 
     fn give_up(&mut self) {
-        if let Some(stage) = self.stage.take_if(|stage| !stage.is_certain) {
-            self.in_vain += stage.since.elapsed();
+        if self.stage.take_if(|stage| !stage.is_certain).is_some() {
             let pause = AGAIN_MIN.saturating_mul(1 << self.failures.min(16));
             self.failures += 1;
             self.again_at = Some(Instant::now() + pause.min(AGAIN_MAX));
@@ -198,7 +191,7 @@ impl SlowCalls {
         let now = Instant::now();
         if self.closed.is_none() && self.asked.take_if(|at| now - *at >= LAPSES_AFTER).is_some() {
             self.give_up();
-            (self.failures, self.in_vain, self.again_at) = (0, Duration::ZERO, None);
+            (self.failures, self.again_at) = (0, None);
         }
         if let Some(stage) = self.stage.as_ref().filter(|_| self.closed.is_none()) {
             let (is_late, is_overtaken) = (now - stage.since >= WIND_DOWN_MAX, stage.is_overtaken);
@@ -227,18 +220,6 @@ impl SlowCalls {
     /// Whether any work is held back now.
     pub(crate) fn is_on(&self) -> bool {
         self.stage.is_some() || self.closed.is_some()
-    }
-
-    /// Whether the consumers of queues are paused. A change that has paused them in vain for [`WIND_DOWN_MAX`] goes on without that.
-    pub(crate) fn pauses_consumers(&self) -> bool {
-        let is_certain = self.stage.as_ref().is_some_and(|stage| stage.is_certain);
-        self.is_on() && (is_certain || self.in_vain < WIND_DOWN_MAX)
-    }
-
-    /// Whether a turn is running that has already outlasted a last stage.
-    pub(crate) fn has_slow_turn(running: &RunningTurns) -> bool {
-        let oldest = running.iter().next();
-        oldest.is_some_and(|turn| turn.began.elapsed() >= LAST_STAGE_MAX)
     }
 
     pub(crate) fn is_closed(&self) -> bool {

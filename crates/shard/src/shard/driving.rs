@@ -265,8 +265,7 @@ impl Shard {
         self.actors.get(&id).is_some_and(|activation| !activation.idle())
     }
 
-    /// Whether a call, a firing or a batch is unfinished, or a message that a planned change waits for.
-    /// Calls that are held back do not count, nor do senders that wait for the
+    /// Whether a call, a firing or a batch is unfinished. Calls that are held back do not count, nor do senders that wait for the
     /// completion of their queue message.
     pub fn has_work(&self) -> bool {
         if self.commit.busy() || self.slow_calls.interrupts() {
@@ -275,6 +274,5 @@ impl Shard {
         let held = self.slow_calls.held().iter().filter_map(|(_, work)| work.call());
         self.calls.waiting() > self.queue_waiters.len() + held.filter(|call| call.request.seq > 0).count()
             || self.diagnostics.running.iter().any(|turn| turn.fire.is_some())
-            || self.consumers.are_busy()
     }
 }

@@ -68,7 +68,6 @@ use crate::overview::CallCounts;
 use crate::regions::copies::{CopiesState, Inheritance};
 use crate::regions::moves::Moves;
 use crate::runtime::actors::Actors;
-use crate::runtime::consumers::Consumers;
 use crate::runtime::host::{Internal, ShardHost};
 use crate::runtime::offload::LongActions;
 use crate::runtime::slices::Slices;
@@ -101,7 +100,6 @@ pub struct Shard {
     long_actions: LongActions,
     slices: Slices,
     slow_calls: SlowCalls,
-    consumers: Consumers,
     wakes: Wakes,
     early_sleep: EarlySleep,
     starting: Starting,
@@ -143,18 +141,16 @@ impl Shard {
         let clock = ShardClock::start(context.clock.clone());
         let ownership = context.next_ownership();
         let quiet = Quiet::of(&context);
-        let host = Arc::new(ShardHost::new(
-            context.clone(),
-            store.clone(),
-            epoch,
-            Some(ownership),
-        ));
         let mut shard = Self {
             ownership,
             term,
             epoch,
-            consumers: Consumers::new(clinch_actor::Host::deliveries(&*host)),
-            host,
+            host: Arc::new(ShardHost::new(
+                context.clone(),
+                store.clone(),
+                epoch,
+                Some(ownership),
+            )),
             commit: Commit::new(context.proposer.clone(), store),
             calls: Calls::default(),
             actors: Actors::default(),

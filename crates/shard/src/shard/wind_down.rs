@@ -1,19 +1,16 @@
 //! Brings a shard to rest before a planned end of its ownership: a hand-over, a split, a stop or a switch between regions.
 //!
 //! First new turns of slow actions are held back until the running ones have ended, and all other calls are served. In the last stage the
-//! driver parks new calls for a moment. In both, the consumers of queues finish their messages and get no others.
+//! driver parks new calls for a moment.
 //! Invariant: no call is held back for which a running turn of this shard is known to wait.
-//! Not here: which actions are slow, and when a stage ends (`crate::runtime::slow_calls`), the wait for messages (`crate::runtime::consumers`).
+//! Not here: which actions are slow, and when a stage ends (`crate::runtime::slow_calls`).
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use clinch_actor::{ActionKind, ActorMeta, Turn};
 use clinch_types::{ActorId, CallError, CallOp, CallRequest, Target, hosted, planted};
-use tokio::time::Instant;
 
 use super::Shard;
-use crate::runtime::slow_calls::SlowCalls;
 use crate::{Callee, PendingCall, Work};
 
 /// A shard, as a planned change sees it.
@@ -23,54 +20,12 @@ pub struct WindDown<'a>(pub &'a mut Shard);
 impl WindDown<'_> {
     /// Whether the last stage of a change may begin. Ask again until it may: slow calls are held back meanwhile, as long as they can wait.
     pub fn is_ready(&mut self) -> bool {
-        self.ask(false)
+        self.0.slow_calls.ask(&self.0.diagnostics.running, false)
     }
 
     /// The same for a change that happens in any case. It is true after [`WIND_DOWN_MAX`](crate::WIND_DOWN_MAX) at the latest.
     pub fn is_over(&mut self) -> bool {
-        self.ask(true)
-    }
-
-    /// The same for a change that holds no calls back. It only pauses the consumers of queues, and does not begin that beside a slow turn,
-    /// which would make it fail.
-    pub fn are_messages_done(&mut self) -> bool {
-        if self.0.consumers.would_delay() && SlowCalls::has_slow_turn(&self.0.diagnostics.running) {
-            return false;
-        }
-        self.0.consumers.asked = Some(Instant::now());
-        self.pause_consumers();
-        !self.0.consumers.are_busy()
-    }
-
-    fn ask(&mut self, is_certain: bool) -> bool {
-        let have_turns_ended = self.0.slow_calls.ask(&self.0.diagnostics.running, is_certain);
-        self.pause_consumers();
-        have_turns_ended && (self.0.slow_calls.may_interrupt() || !self.0.consumers.are_busy())
-    }
-
-    /// Begins, continues or ends the pause. A consumer goes on if work that the change waits for may wait for one of its messages.
-    fn pause_consumers(&mut self) {
-        let paused = self.0.consumers.follow(self.0.slow_calls.pauses_consumers());
-        let shard = &*self.0;
-        shard.consumers.limit_to(paused.map(|since| {
-            // Such work may wait through actors of other shards.
-            let is_waiting = |turn: &Turn| turn.began <= since && turn.awaits(|_| true);
-            let has_older = shard.consumers.hold_one_from(since)
-                || shard.diagnostics.running.iter().any(|turn| is_waiting(turn));
-            let senders = shard.queue_waiters.iter().filter(|sender| {
-                let actor = shard
-                    .actors
-                    .get(&sender.actor)
-                    .filter(|_| sender.call.is_of_actor);
-                actor.is_some_and(|actor| has_older || is_awaited_by_turn(shard, &actor.meta, &sender.call))
-            });
-            senders.map(|sender| sender.actor).collect()
-        }));
-    }
-
-    /// How long the consumers of queues have been paused.
-    pub fn paused_for(&self) -> Duration {
-        self.0.consumers.paused_for()
+        self.0.slow_calls.ask(&self.0.diagnostics.running, true)
     }
 
     /// Whether work is held back.
@@ -86,14 +41,11 @@ impl WindDown<'_> {
     /// The last stage begins. Writes and firings that have not begun are left to the next owner.
     pub fn close(&mut self) {
         self.0.slow_calls.close();
-        self.pause_consumers();
     }
 
     /// The last stage was given up. Call it before parked calls are admitted.
     pub fn open(&mut self) {
         self.0.slow_calls.open();
-        self.0.consumers.asked = None;
-        self.pause_consumers();
         self.release();
     }
 
@@ -107,11 +59,10 @@ impl WindDown<'_> {
             self.is_ready();
         }
         let is_due = self.0.slow_calls.tick(&self.0.diagnostics.running);
-        self.pause_consumers();
         let shard = &*self.0;
         let is_needed = |(id, work): &(ActorId, Work)| {
             let actor = shard.actors.get(id).zip(work.call());
-            actor.is_some_and(|(actor, call)| is_awaited(shard, &actor.meta, call, None))
+            actor.is_some_and(|(actor, call)| is_awaited(shard, &actor.meta, call))
         };
         if is_due || shard.slow_calls.held().iter().any(is_needed) {
             self.release();
@@ -145,7 +96,7 @@ impl WindDown<'_> {
         let is_left = shard.slow_calls.is_closed() && kind == ActionKind::Exclusive;
         if length.is_none() && !is_left
             || is_of_runner(&actor.meta, what)
-            || is_awaited(shard, &actor.meta, call, length)
+            || is_awaited(shard, &actor.meta, call)
             || planted!("slow-calls-not-held")
         {
             return false;
@@ -208,14 +159,8 @@ fn is_of_runner(actor: &ActorMeta, action: &str) -> bool {
     hosted::is_hosted(&actor.name) && action != hosted::CALL
 }
 
-/// Whether work that the change waits for may wait for this call of an actor. Nothing shows which calls a consumer needs, so it
-/// gets all, except one of a slow action whose `length` would outlast the wait.
-fn is_awaited(shard: &Shard, actor: &ActorMeta, call: &PendingCall, length: Option<Duration>) -> bool {
-    let is_in_time = length.is_none_or(|length| shard.consumers.have_time_for(length));
-    (call.is_of_actor && is_in_time && shard.consumers.are_busy()) || is_awaited_by_turn(shard, actor, call)
-}
-
-fn is_awaited_by_turn(shard: &Shard, actor: &ActorMeta, call: &PendingCall) -> bool {
+/// Whether a turn that the change waits for may wait for this call of an actor.
+fn is_awaited(shard: &Shard, actor: &ActorMeta, call: &PendingCall) -> bool {
     if !call.is_of_actor {
         return false;
     }
@@ -238,7 +183,7 @@ fn is_blocking(shard: &Shard, chain: &[ActorId], targets: &[&Target]) -> bool {
         || shard.slow_calls.may_await(&shard.diagnostics.running, &names())
 }
 
-/// Whether a call must be admitted in the last stage of a change, because a running turn or a consumer of the shard may wait for it.
+/// Whether a call must be admitted in the last stage of a change, because a running turn of the shard may wait for it.
 pub fn is_needed_to_finish(shard: &Shard, request: &CallRequest) -> bool {
     let actor = shard.awake(Callee::of(&request.target));
     // A call of a TypeScript actor ends only when its runner has stored the changes.
@@ -249,6 +194,5 @@ pub fn is_needed_to_finish(shard: &Shard, request: &CallRequest) -> bool {
     {
         return true;
     }
-    request.is_awaited_by_actor()
-        && (shard.consumers.are_busy() || is_blocking(shard, &request.chain, &[&request.target]))
+    request.is_awaited_by_actor() && is_blocking(shard, &request.chain, &[&request.target])
 }

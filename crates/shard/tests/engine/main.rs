@@ -6,7 +6,6 @@ mod carried;
 mod changed_code;
 mod collections;
 mod connections;
-mod consumers;
 mod crowded_batches;
 mod destroying;
 mod durability;

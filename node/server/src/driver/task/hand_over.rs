@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use clinch_shard::{LAST_STAGE_MAX, Prefetched, Shard, WIND_DOWN_MAX, WindDown, is_needed_to_finish};
+use clinch_shard::{LAST_STAGE_MAX, Prefetched, Shard, WindDown, is_needed_to_finish};
 use clinch_types::{CallRequest, NodeId, fp, planted};
 use openraft::async_runtime::WatchReceiver as _;
 use tokio::sync::oneshot;
@@ -20,9 +20,6 @@ use super::{Role, ShardTask};
 /// each further one of the same ownership.
 const AGAIN_MIN: Duration = Duration::from_secs(2);
 const AGAIN_MAX: Duration = Duration::from_secs(60);
-/// If it has paused the consumers of queues, they first work for this many times as long. That doubles too.
-const WORK_PER_PAUSE: u32 = 10;
-const WORK_MAX: Duration = Duration::from_secs(3600);
 
 /// How long a hand-over that is only an improvement waits for running steps of workflows: the next owner would run them again.
 const STEPS_MAX: Duration = Duration::from_secs(30);
@@ -63,17 +60,15 @@ impl Again {
 
     /// Whether a hand-over should still wait for running steps.
     fn waits_for_steps(&mut self) -> bool {
-        // A wait that began much earlier belongs to a hand-over that is no longer wanted. The wait for messages follows this one.
-        self.put_off
-            .take_if(|since| since.elapsed() > 2 * STEPS_MAX + WIND_DOWN_MAX);
+        // A wait that began much earlier belongs to a hand-over that is no longer wanted.
+        self.put_off.take_if(|since| since.elapsed() > 2 * STEPS_MAX);
         self.put_off.get_or_insert_with(Instant::now).elapsed() < STEPS_MAX
     }
 
-    /// `paused` is how long the attempt has paused the consumers of queues before its last stage.
-    fn failed(&mut self, paused: Duration) {
-        let factor: u32 = 1 << self.failures.min(16);
-        let work = paused.saturating_mul(WORK_PER_PAUSE * factor).min(WORK_MAX);
-        let pause = AGAIN_MIN.saturating_mul(factor).min(AGAIN_MAX).max(work);
+    fn failed(&mut self) {
+        let pause = AGAIN_MIN
+            .saturating_mul(1 << self.failures.min(16))
+            .min(AGAIN_MAX);
         self.failures += 1;
         self.at = Some(Instant::now() + pause);
     }
@@ -87,8 +82,6 @@ pub(super) struct HandOver {
     /// Whether the transfer was requested.
     is_asked: bool,
     why: Occasion,
-    /// How long balancing has waited for the messages of consumers. Other hand-overs have a back-off of their own.
-    paused: Duration,
     /// Signals that the actors are asleep that had work to do before.
     resting: Option<oneshot::Receiver<()>>,
 }
@@ -150,7 +143,7 @@ impl ShardTask {
             {
                 false
             }
-            Occasion::Balance => WindDown(owner).are_messages_done(),
+            Occasion::Balance => true,
             Occasion::Planned => WindDown(owner).is_ready(),
             Occasion::Stop => WindDown(owner).is_over(),
             Occasion::Stall => true,
@@ -158,10 +151,6 @@ impl ShardTask {
         if !may_begin {
             return;
         }
-        let paused = match why {
-            Occasion::Balance => WindDown(owner).paused_for(),
-            Occasion::Planned | Occasion::Stop | Occasion::Stall => Duration::ZERO,
-        };
         WindDown(owner).close();
         let resting = leaving.then(|| {
             let (done, resting) = oneshot::channel();
@@ -174,7 +163,6 @@ impl ShardTask {
             until: Instant::now() + LAST_STAGE_MAX,
             is_asked: false,
             why,
-            paused,
             resting,
         });
     }
@@ -199,7 +187,7 @@ impl ShardTask {
                 if !hand_over.why.is_leaving()
                     || hand_over.why == Occasion::Stop && !WindDown(owner).is_over()
                 {
-                    self.again.failed(hand_over.paused);
+                    self.again.failed();
                     self.give_up_hand_over();
                     return true;
                 }
@@ -268,27 +256,5 @@ impl ShardTask {
         for (request, deadline, reply) in std::mem::take(&mut self.parked) {
             self.call(request, Prefetched::default(), deadline, reply);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn balancing_that_keeps_failing_pauses_consumers_ever_more_rarely() {
-        let attempts_in_an_hour = async |paused: Duration| {
-            let (mut again, mut attempts) = (Again::default(), 0);
-            for _ in 0..3600 {
-                if again.is_due() {
-                    attempts += 1;
-                    again.failed(paused);
-                }
-                tokio::time::advance(Duration::from_secs(1)).await;
-            }
-            attempts
-        };
-        assert_eq!(attempts_in_an_hour(Duration::ZERO).await, 64);
-        assert_eq!(attempts_in_an_hour(Duration::from_secs(5)).await, 7);
     }
 }
