@@ -66,6 +66,11 @@ impl QueueWaiters {
             .map(|waiter| waiter.call)
     }
 
+    /// The actors for whose messages a sender waits.
+    pub(crate) fn actors(&self) -> BTreeSet<ActorId> {
+        self.waiting.values().map(|waiter| waiter.actor).collect()
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.waiting.len()
     }

@@ -84,6 +84,20 @@ impl Background {
     }
 }
 
+/// Wakes the actors that [`Shard::rest`] has put to sleep, if a sender waits for their messages: the stop may wait for that sender's turn.
+pub(super) fn wake_awaited(shard: &mut Shard) {
+    for id in shard.queue_waiters.actors() {
+        if !shard.is_marked(id) {
+            continue;
+        }
+        match shard.actors.get(&id) {
+            Some(activation) if activation.falls_asleep() => shard.background.wake_later(id),
+            Some(_) => {}
+            None => shard.background.to_wake.push_back(id),
+        }
+    }
+}
+
 impl Shard {
     /// Does the background work that is due: wakes marked actors, restarts `run` hooks, saves states, sends messages.
     pub(super) fn tick_beside(&mut self) {

@@ -46,6 +46,7 @@ impl WindDown<'_> {
     /// The last stage was given up. Call it before parked calls are admitted.
     pub fn open(&mut self) {
         self.0.slow_calls.open();
+        super::background::wake_awaited(self.0);
         self.release();
     }
 

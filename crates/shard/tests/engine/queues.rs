@@ -1,8 +1,11 @@
 //! Durable queues: every message is processed at least once and in order, even after failures.
 
+use std::time::Duration;
+
 use clinch_engine_tests::actors::worker::*;
 use clinch_engine_tests::prelude::*;
-use clinch_engine_tests::{Engine, eventually, request_for, runs};
+use clinch_engine_tests::{Engine, eventually, gate, request_for, runs};
+use clinch_shard::WindDown;
 use clinch_types::{ActorId, CallError, CallOp, CallRequest, RequestId, SessionId, Target, Wait, limits};
 use serde::{Deserialize, Serialize};
 
@@ -100,6 +103,26 @@ async fn push_and_wait_returns_the_value_or_the_error() {
     handle.get::<Worker>("gone").end().await.unwrap();
     let error = waiting.await.unwrap().unwrap_err();
     assert!(error.is("actor", "not_found"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn g11_stop_that_waits_for_a_turn_wakes_the_consumer_that_the_turn_awaits() {
+    let engine = Engine::start(registry());
+    let jobs = engine.get::<Worker>("rested").queue::<Job>("jobs");
+    jobs.push(job("before the stop", "held")).await.unwrap();
+    eventually("it is worked on", || async { runs("before the stop") == 1 }).await;
+    let boss = engine.get::<Boss>("b");
+    let order = tokio::spawn(boss.order("rested".into(), job("in the stop", "")).into_future());
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    let (done, rested) = tokio::sync::oneshot::channel();
+    engine.with_shard(|shard| shard.rest(done)).await;
+    gate("before the stop").add_permits(1);
+    rested.await.unwrap();
+    assert!(!order.is_finished());
+    engine.with_shard(|shard| WindDown(shard).close()).await;
+    engine.with_shard(|shard| WindDown(shard).open()).await;
+    let answer = tokio::time::timeout(Duration::from_secs(2), order).await;
+    assert_eq!(answer.unwrap().unwrap().unwrap(), "in the stop done");
 }
 
 #[tokio::test(start_paused = true)]
