@@ -40,6 +40,13 @@ impl Clerk {
         std::future::pending().await
     }
 
+    /// Leaves the note of a destruction, because its hook waits.
+    #[action]
+    fn quit(&mut self, c: &Ctx<Self>) {
+        self.notes.push("has quit".to_owned());
+        c.destroy();
+    }
+
     #[action]
     fn notes(&self) -> Vec<String> {
         self.notes.clone()
@@ -60,6 +67,13 @@ impl Clerk {
     fn on_disconnect(&mut self, c: &Ctx<Self>, _conn: &Conn<Self>) {
         self.notes
             .push(format!("{} has left", c.subject().unwrap_or("nobody")));
+    }
+
+    #[hook]
+    async fn on_destroy(&mut self, c: &Ctx<Self>) -> Result<()> {
+        c.get::<Counter>("farewell").increment(Some(1)).await?;
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        c.get::<Counter>("gone").increment(Some(1)).send()
     }
 
     /// Its step fails once, after a write.

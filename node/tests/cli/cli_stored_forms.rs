@@ -95,4 +95,9 @@ fn data_directories_with_the_forms_of_layout_10_open_whole() {
             .contains("ada has left")
             .then_some(())
     });
+
+    wait_until("the noted destruction has ended", || {
+        (line("actors call counter gone getCount") == "1").then_some(())
+    });
+    assert!(!line("actors call clerk d notes").contains("has quit"));
 }
