@@ -34,7 +34,7 @@ pub(crate) enum FrameType {
     Request,
     Reply,
     Refusal,
-    /// Tells the receiver that nobody waits any more for the request with this correlation number.
+    /// Tells the receiver that no caller waits any more for the request with this correlation number.
     ///
     /// 0.1.3 answers this unknown type with a refusal, which the sender ignores.
     Gone,

@@ -491,7 +491,6 @@ impl<M: DeserializeOwned> Queue<M> {
             pushed: stored.pushed,
             retries: stored.retries,
             token,
-
             body: Arc::new(()),
         };
         match cbor::decode::<M>("the queue message", &stored.body) {
@@ -538,7 +537,6 @@ impl<M> Clone for Message<M> {
         Self {
             turn: self.turn.clone(),
             queue: self.queue.clone(),
-
             body: self.body.clone(),
             ..*self
         }

@@ -77,7 +77,7 @@ impl Process {
         tokio::spawn(async move {
             let end = poll_fn(|cx| match watched.upgrade() {
                 Some(child) => pin!(child.lock().wait()).poll(cx).map(Result::ok),
-                // The `Process` was dropped, so nobody waits for the status.
+                // The `Process` was dropped, so nothing waits for the status.
                 None => std::task::Poll::Ready(None),
             });
             if let Some(status) = end.await {
