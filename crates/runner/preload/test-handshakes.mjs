@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
 import { EARLY_MS, ignore, letProceed, next, open } from "./test-clients.mjs";
-import { PORT, PRELOAD, client, connectRunner, kill, relay } from "./test-harness.mjs";
+import { PORT, PRELOAD, client, connectRunner, kill, line, relay } from "./test-harness.mjs";
 
 /** Longer than the limits of the hooks of `lobby`. */
 const STALL_MS = 1200;
@@ -70,6 +70,26 @@ export async function handshakesEndWithTheirGeneration() {
     await handle.read();
     await delay(STALL_MS);
     assert.equal(await handle.read(), 0);
+  } finally {
+    await kill(runner);
+  }
+}
+
+/** It cuts the socket of its runner, too. */
+export async function lateStopLeavesActorUsable() {
+  const runner = await connectRunner(PRELOAD);
+  try {
+    const { handle, id } = await open("doorman", "late stop");
+    const [hasKnocked, hasSlept] = ["knocks", "sleeps"].map((word) => line((text) => text === `doorman ${word}`));
+    new relay.WebSocket(`ws://127.0.0.1:${PORT}/gateway/${id}/connect`, ["rivet", "rivet_encoding.json", "rivet_conn_params.true"]).on("error", ignore);
+    await hasKnocked;
+    for (const socket of relay.sockets.clients) socket.terminate();
+    await once(relay, "runner admitted");
+    const second = await handle.read();
+    letProceed("late stop");
+    await hasSlept;
+    await delay(EARLY_MS);
+    assert.equal(await handle.read(), second + 1);
   } finally {
     await kill(runner);
   }

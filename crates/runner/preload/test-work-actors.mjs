@@ -171,6 +171,18 @@ export const workActors = {
       },
     },
   }),
+  doorman: actor({
+    options: { onBeforeConnectTimeout: 60_000 },
+    state: { starts: 0 },
+    onWake: (c) => void c.state.starts++,
+    onSleep: () => console.log("doorman sleeps"),
+    async onBeforeConnect(c, waits) {
+      if (!waits) return;
+      console.log("doorman knocks");
+      while (!fs.existsSync(c.key[0])) await delay(20);
+    },
+    actions: { read: (c) => c.state.starts },
+  }),
   private: worker({
     run: (c) => loop(c, "jobs", false),
     onBeforeConnect(_, params) {

@@ -4,6 +4,7 @@
 // Invariant: a tag belongs to the first generation that sees it. The handshake behind which others wait has shown it to theirs.
 
 import { generationEnded } from "./errors.mjs";
+import { awaitsStop } from "./late-stops.mjs";
 import { gateOf } from "./ownership.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Callback, Native } from "./wrap.mjs" */
@@ -30,9 +31,10 @@ export function refuseOldHandshakes(callbacks) {
   /** @type {Callback} */
   callbacks.onBeforeConnect = (error, payload) => {
     const headers = payload?.request?.headers;
-    // An HTTP call has it only if a program passes on the headers of a WebSocket.
-    if (!headers?.[TAG] || !("sec-websocket-key" in headers)) return onBeforeConnect(error, payload);
+    // An HTTP call has a tag only if a program passes on the headers of a WebSocket.
+    if (!headers || !("sec-websocket-key" in headers)) return onBeforeConnect(error, payload);
     const gate = gateOf(payload.ctx);
-    return claim(`${gate.actorId} ${headers[TAG]}`, gate) ? onBeforeConnect(error, payload) : Promise.reject(generationEnded());
+    const isOld = headers[TAG] && !claim(`${gate.actorId} ${headers[TAG]}`, gate);
+    return isOld || awaitsStop(gate) ? Promise.reject(generationEnded()) : onBeforeConnect(error, payload);
   };
 }

@@ -45,6 +45,8 @@ export const features = {
   streams: true,
   /** Before 2.3.19, `onDestroy` may also follow a crash or a refused commit, after which the actor lives on. */
   certainDestroy: true,
+  /** Before 2.3.19, a stop may hit a later generation than its own. */
+  exactStops: true,
   /**
    * RivetKit asks for a save one turn of the event loop after a change, and sets a flag until then.
    * As long as that flag has not been seen, every output waits for that turn.
