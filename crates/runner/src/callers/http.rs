@@ -194,6 +194,10 @@ impl Runners {
                 }),
             first => Ok(first),
         };
+        if matches!(first, Ok(Down::Retry)) {
+            let message = "the request has not run, because its actor moves: send it again";
+            return Err(ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, message).into());
+        }
         let Ok(Down::Response(ResponseHead {
             status,
             headers,

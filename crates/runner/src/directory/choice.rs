@@ -39,6 +39,11 @@ impl RunnerInfo {
         self.release() != Some((2, 3))
     }
 
+    /// Whether its RivetKit stops all actors at once when it shuts down. Earlier ones wait for the command of their node.
+    pub(crate) fn stops_its_actors(&self) -> bool {
+        self.release() >= Some((3, 0))
+    }
+
     /// Whether its RivetKit has a hook for forks.
     pub(crate) fn knows_forks(&self) -> bool {
         self.release() >= Some((3, 1))

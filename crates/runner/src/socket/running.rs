@@ -58,6 +58,13 @@ impl RunningWork {
         }
     }
 
+    /// Makes the next look ask again.
+    pub(super) fn forget_answer(&mut self) {
+        if matches!(self, Self::Answered { .. }) {
+            *self = Self::Unknown;
+        }
+    }
+
     /// Whether the question has had no answer for this long, as from a runner that is blocked.
     pub(super) fn is_silent(&self, patience: Duration) -> bool {
         matches!(self, Self::Asked(_, at) if at.elapsed() >= patience)
@@ -126,6 +133,10 @@ mod tests {
                 *at += hour;
             }
             assert_eq!(work.has_any_from(time, || TunnelId(2)), delays, "{status} {body}");
+            work.forget_answer();
+            assert!(work.has_any_from(time, || TunnelId(2)));
+            work.forget_answer();
+            assert!(work.take(TunnelId(2), &answer));
         }
     }
 }

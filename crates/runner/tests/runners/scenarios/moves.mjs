@@ -53,6 +53,25 @@ function connection(t, rivetkit) {
 	});
 }
 
+/** Two actors pay each other while `move` takes them to a second runner. No call may fail. */
+async function trade(t, options, move) {
+	const { cluster } = t;
+	await cluster.untilRunners(0);
+	const old = await t.runner(1, options);
+	const keys = [unique(), unique()];
+	await cluster.gateway.call("trader", keys[0], "pay", keys[1], 0);
+	const next = await t.runner(2, options);
+	// The payments overlap, so each actor has some open when it begins to hold calls back.
+	const pay = async (from, to, ms) => {
+		let pid;
+		while (pid !== next.process.pid) pid = await cluster.gateway.call("trader", from, "pay", to, ms);
+	};
+	const payments = [450, 550, 700, 800].flatMap((ms) => [pay(keys[0], keys[1], ms), pay(keys[1], keys[0], ms)]);
+	await Promise.all([...payments, move(old)]);
+	const coins = await Promise.all(keys.map((key) => cluster.gateway.call("trader", key, "add", 0)));
+	assert.equal(coins[0] + coins[1], 0, "the sum of the coins");
+}
+
 const scenarios = {
 	"a higher version of RivetKit 3.0.0 takes over without a failed call": (t) =>
 		takeOver(t, { second: { variables: { RIVET_NODE_VERSION: "2" } } }),
@@ -94,23 +113,15 @@ const scenarios = {
 		return `${[...jobs.values()].flat().length} jobs`;
 	},
 
-	async "actors that await each other move without a failed call"(t) {
-		const { cluster } = t;
-		await cluster.untilRunners(0);
-		const old = await t.runner(1);
-		const keys = [unique(), unique()];
-		await cluster.gateway.call("trader", keys[0], "pay", keys[1], 0);
-		const next = await t.runner(2);
-		// The payments overlap, so each actor has some open when it begins to hold calls back.
-		const pay = async (from, to, ms) => {
-			let pid;
-			while (pid !== next.process.pid) pid = await cluster.gateway.call("trader", from, "pay", to, ms);
-		};
-		const payments = [450, 550, 700, 800].flatMap((ms) => [pay(keys[0], keys[1], ms), pay(keys[1], keys[0], ms)]);
-		await Promise.all([...payments, cluster.command("runners", "drain", old.key)]);
-		const coins = await Promise.all(keys.map((key) => cluster.gateway.call("trader", key, "add", 0)));
-		assert.equal(coins[0] + coins[1], 0, "the sum of the coins");
-	},
+	"actors that await each other move without a failed call": (t) => trade(t, {}, (old) => t.cluster.command("runners", "drain", old.key)),
+
+	"actors that await each other leave a runner of RivetKit 2.3.19 after the delay of their pool": (t) =>
+		trade(t, { rivetkit: "2.3.19" }, async (old) => {
+			const stayFor = (seconds) => t.cluster.gateway.must("PUT", "/pools/default", { actor_eviction_delay: seconds });
+			t.defer(() => stayFor(0));
+			await stayFor(4);
+			await old.process.end("SIGTERM");
+		}),
 
 	"`runners drain` fails no call": (t) =>
 		takeOver(t, {
