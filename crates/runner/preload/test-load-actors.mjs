@@ -33,12 +33,19 @@ const trading = actor({
     read: (c) => c.state.count,
     add: (c) => ++c.state.count,
     forward: (c) => c.client().trading.getOrCreate(c.key).add(),
+    plan: (c) => c.schedule.after(0, "forward"),
     pay: (c, to, place) => untilAllowed(place).then(() => c.client().trading.getOrCreate([to]).forward()),
   },
 });
 
 /** It has the name of an action of `trading`, but no actor calls it. */
-const shopping = actor({ actions: { read: () => 0, forward: (c) => c.client().trading.getOrCreate(c.key).add() } });
+const shopping = actor({
+  actions: {
+    read: () => 0,
+    forward: (c) => c.client().trading.getOrCreate(c.key).add(),
+    plan: (c) => c.schedule.after(0, "forward"),
+  },
+});
 
 /** The preload drops only a call that has waited so long. */
 const WAIT_MIN_MS = 1000;

@@ -2,14 +2,13 @@
 
 import assert from "node:assert/strict";
 import { setTimeout as delay } from "node:timers/promises";
-import { EARLY_MS, connect, ignore, letProceed, open, reaches } from "./test-clients.mjs";
+import { EARLY_MS, connect, ignore, letProceed, open, reaches, staysAt } from "./test-clients.mjs";
 import { PORT, PRELOAD, client, connectRunner, kill } from "./test-harness.mjs";
 
 const inspect = (id, path) => fetch(`http://127.0.0.1:${PORT}/gateway/${id}/inspector/${path}`);
-/** Asks as a node does before a move, and waits until a call is late. */
+/** Asks as a node does before a move. */
 async function announceMove(handle) {
   await fetch(`http://127.0.0.1:${PORT}/gateway/${await handle.resolve()}/inspector/clinch-running`, { headers: { "x-clinch-cause": `${Date.now()}` } });
-  await delay(2 * EARLY_MS);
 }
 /** The age of the oldest work, as a node asks for it. */
 const ageOf = async (id) => (await inspect(id, "clinch-running")).text();
@@ -38,8 +37,11 @@ export const runningWork = {
     letProceed(key);
     await conn.pay(payee, key);
     await announceMove(handle);
-    assert.equal(await conn.add(), 1);
-    await assert.rejects(conn.pay(payee, key), { code: "restarting" }).finally(() => conn.dispose());
+    const refused = assert.rejects(conn.pay(payee, key), { code: "restarting" });
+    assert.equal(await handle.add(), 1);
+    await delay(EARLY_MS);
+    await fetch(`http://127.0.0.1:${PORT}/actors/${await handle.resolve()}/reschedule?namespace=default`, { method: "POST", body: "{}" });
+    await refused.finally(() => conn.dispose());
     assert.equal(await client.trading.getOrCreate([payee]).add(), 2);
   },
 
@@ -79,7 +81,9 @@ export async function shutdownAnswersConnections() {
 export async function shutdownFinishesMutualCalls() {
   const runners = [await connectRunner(PRELOAD)];
   const pay = (from, to, place) => client.trading.getOrCreate([from]).pay(to, place);
+  const { conn } = await connect(client.shopping.getOrCreate(["shop"]));
   try {
+    await conn.forward();
     letProceed("at-once");
     await pay("a", "b", "at-once");
     const first = client.working.getOrCreate(["first"]).work();
@@ -92,13 +96,35 @@ export async function shutdownFinishesMutualCalls() {
     await first.then(() => delay(EARLY_MS));
     const late = pay("a", "c", "at-once");
     late.catch(ignore);
+    const refused = assert.rejects(conn.forward(), { code: "restarting" });
+    refused.catch(ignore);
+    await client.shopping.getOrCreate(["shop"]).plan();
     await delay(EARLY_MS);
+    assert.equal(await client.trading.getOrCreate(["shop"]).read(), 1);
     ["mutual-a", "mutual-b"].forEach(letProceed);
     assert.deepEqual(await mutual, [2, 1]);
+    await refused.finally(() => conn.dispose());
     await runners[0].ended;
     runners.push(await connectRunner(PRELOAD));
     assert.equal(await late, 1);
+    await staysAt(client.trading.getOrCreate(["shop"]), 2);
   } finally {
-    await Promise.all(runners.map(kill));
+    await Promise.all([conn.dispose(), ...runners.map(kill)]);
+  }
+}
+
+/** Only RivetKit 2 lets its actors stay. */
+export async function shutdownEndsItsHold() {
+  const [runner, key] = [await connectRunner(PRELOAD), "staying"];
+  const stayFor = (seconds) => fetch(`http://127.0.0.1:${PORT}/pools/default`, { method: "PUT", body: JSON.stringify({ actor_eviction_delay: seconds }) });
+  const { conn } = await connect(client.trading.getOrCreate([key]));
+  try {
+    await Promise.all([conn.forward(), stayFor(60)]);
+    runner.kill("SIGTERM");
+    await delay(EARLY_MS);
+    await Promise.all([conn.plan(), conn.forward()]);
+    await staysAt(client.trading.getOrCreate([key]), 3);
+  } finally {
+    await Promise.all([conn.dispose(), stayFor(0), kill(runner)]);
   }
 }

@@ -1,14 +1,15 @@
 // Lets a runner that shuts down finish the work that calls actors, while all its actors still serve. An actor that stops takes no call,
 // so those that await each other would stand still until their grace period ends.
 //
-// Invariant: a call that is held back never runs here, and its refusal says so. A call whose cause is older than the hold is not held back.
+// Invariant: a call whose cause is older than the hold is not held back. The node sends a held HTTP call again. A held firing, or call over
+// a connection, is refused only when its actor has begun to stop, and otherwise runs here after the hold.
 // Before an actor moves, its node holds back HTTP calls by the same rule (`socket/generation.rs`), and this module the others.
 
 import { unescape } from "node:querystring";
 import { setTimeout as delay } from "node:timers/promises";
 import { notBegun } from "./errors.mjs";
 import { gateOf, openGates } from "./ownership.mjs";
-import { isAborted } from "./receipts.mjs";
+import { isAborted, withReceipts } from "./receipts.mjs";
 import { CAUSE, causeIn } from "./traces.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Handler } from "./handler.mjs" */
@@ -20,17 +21,19 @@ const [HOLD_MS, LOOK_MS] = [10_000, 20];
 const SLACK_MS = 1000;
 /** The time for the node to learn of the shutdown, so that it sends a refused call to the next generation. */
 const NOTICE_MS = 100;
-/** Calls are refused for this long while RivetKit stops its actors. Those of RivetKit 2 may serve for minutes more, if their pool says so. */
+/** A hold lasts this much longer, while the stop begins. The actors of RivetKit 2 may then serve for minutes more, if their pool says so. */
 const STOP_MS = 2000;
 
 /** @type {Map<string, Set<string>>} By type, the actions that have called an actor, and perhaps `onRequest`. Only these are held back. */
 const callers = new Map();
-/** @type {Set<string>} The types that an actor has called. No other is part of a circle, so its connections and firings are left alone. */
+/** @type {Set<string>} The types that an actor has called. No other is part of a circle, so it needs no hold to move. */
 const callees = new Set();
 /** @type {WeakMap<Gate, Map<string, number>>} By name, the HTTP calls that are admitted. Their actions do not get the headers. */
 const admitted = new WeakMap();
-/** @type {WeakMap<Gate, number>} For the actors that are about to move, when the node has first said so. */
-const finishing = new WeakMap();
+/** @type {WeakMap<Gate, number>} For the actors that are about to move, the end of their hold. */
+const moving = new WeakMap();
+/** @type {WeakMap<Gate, Promise<void>>} What the held work of an actor waits for. It is shared, so that calls keep their order. */
+const waits = new WeakMap();
 /** @type {{ lastCause: number, ended: Promise<unknown> } | undefined} */
 let hold;
 
@@ -45,29 +48,35 @@ const isCaller = (gate, name) => callers.get(typeOf(gate))?.has(name) === true;
  * @param {Handler} handler
  */
 export function passCause(headers, { gate, isRunning, isLasting, kind, what, cause, began }) {
-  headers.set(CAUSE, `${isRunning && !isLasting ? (cause ?? began) : Date.now()}`);
-  if (isRunning && (kind === "call" || kind === "schedule")) callers.set(typeOf(gate), (callers.get(typeOf(gate)) ?? new Set()).add(what));
+  const isAwaited = isRunning && (kind === "call" || kind === "schedule");
+  if (isAwaited) callers.set(typeOf(gate), (callers.get(typeOf(gate)) ?? new Set()).add(what));
+  // The hold waits for this work, so it must not hold back its calls.
+  const latest = isAwaited && hold ? hold.lastCause : Infinity;
+  headers.set(CAUSE, `${Math.min(latest, isRunning && !isLasting ? (cause ?? began) : Date.now())}`);
 }
 
-/** @type {(headers?: Native) => Promise<never> | undefined} */
+/** @type {(headers: Native) => Promise<never> | undefined} */
 function refusalOf(headers) {
   if (!hold || (causeIn(headers) ?? Infinity) <= hold.lastCause) return undefined;
-  return hold.ended.then(() => Promise.reject(notBegun(Boolean(headers))));
+  return hold.ended.then(() => Promise.reject(notBegun(true)));
 }
 
 /** @param {Native} payload That of a node's question about running work. */
 export function noteQuestion({ ctx, request }) {
-  if (causeIn(request.headers) && !finishing.has(gateOf(ctx))) finishing.set(gateOf(ctx), performance.now());
+  if (!causeIn(request.headers)) return;
+  const gate = gateOf(ctx);
+  if (callees.has(typeOf(gate)) && !moving.has(gate)) moving.set(gate, performance.now() + HOLD_MS + STOP_MS);
 }
 
-/**
- * Refuses a firing or a call over a connection that is too late for the node to wait for it. RivetKit 2 would not stop while it is held.
- * @param {Gate} gate
- */
-function lateRefusalOf(gate) {
-  const waited = performance.now() - (finishing.get(gate) ?? Infinity);
-  const isLate = waited >= 0 && (isAborted(gate) || (waited >= SLACK_MS / 2 && waited <= HOLD_MS + SLACK_MS));
-  return isLate ? delay(NOTICE_MS).then(() => Promise.reject(notBegun(false))) : undefined;
+/** @type {(gate: Gate) => boolean} After its own `c.sleep()`, no start need follow that would repeat a refused firing. */
+const isHeld = (gate) => !gate.hasAskedToSleep && (Boolean(hold) || performance.now() < (moving.get(gate) ?? 0));
+
+/** @param {Gate} gate Ends with its hold, or fails if it begins to stop. The receipt of a firing then stays for its next start. */
+async function outlastHold(gate) {
+  do await delay(LOOK_MS);
+  while (isHeld(gate) && !isAborted(gate));
+  waits.delete(gate);
+  if (isAborted(gate) && !gate.hasAskedToSleep) throw notBegun(false);
 }
 
 /** @type {(counted: Map<string, number>, name: string, step: number) => void} */
@@ -98,9 +107,9 @@ export function holdLateCalls(callbacks) {
       const gate = payload?.ctx && gateOf(payload.ctx);
       if (!gate || !isCaller(gate, name)) return action(error, payload);
       const ofActor = payload.scheduledFire ? undefined : admitted.get(gate);
-      if (ofActor?.get(name)) add(ofActor, name, -1);
-      else if (callees.has(typeOf(gate))) return refusalOf() ?? lateRefusalOf(gate) ?? action(error, payload);
-      return action(error, payload);
+      if (ofActor?.get(name)) return (add(ofActor, name, -1), action(error, payload));
+      if (isHeld(gate) && !waits.has(gate)) waits.set(gate, withReceipts(gate, outlastHold(gate)));
+      return waits.get(gate)?.then(() => action(error, payload)) ?? action(error, payload);
     };
   }
   /** @type {Callback} */
@@ -118,14 +127,12 @@ const hasRequest = (gate) => Boolean(gate.ctx) && isCaller(gate, "onRequest") &&
  * Holds back new work that calls actors, and waits for the end of the other.
  * @template T
  * @param {() => T} shutDown
- * @param {() => { gate: Gate, what: string, began: number }[]} running The work that is not past its timeout.
+ * @param {() => { gate: Gate, what: string }[]} running The work that is not past its timeout.
  */
 export async function afterLastCalls(shutDown, running) {
   if (callers.size === 0) return shutDown();
   const start = performance.now();
-  // Connections keep bringing new work to a type that no actor calls.
-  const isBusy = () => [...openGates.values()].flat().some(hasRequest) ||
-    running().some(({ gate, what, began }) => isCaller(gate, what) && (began <= start + LOOK_MS || callees.has(typeOf(gate))));
+  const isBusy = () => [...openGates.values()].flat().some(hasRequest) || running().some(({ gate, what }) => isCaller(gate, what));
   const idle = (async () => {
     do await delay(LOOK_MS);
     while (performance.now() < start + HOLD_MS && isBusy());
