@@ -29,6 +29,10 @@ const working = (options) => actor({
 
 const trading = actor({
   state: { count: 0 },
+  queues: { orders: queue() },
+  async run(c) {
+    for await (const { body: place } of c.queue.iter()) await c.client().trading.getOrCreate([`${place}-payee`]).forward().then(() => untilAllowed(place));
+  },
   actions: {
     read: (c) => c.state.count,
     add: (c) => ++c.state.count,

@@ -10,6 +10,7 @@ const inspect = (id, path) => fetch(`http://127.0.0.1:${PORT}/gateway/${id}/insp
 async function announceMove(handle) {
   await fetch(`http://127.0.0.1:${PORT}/gateway/${await handle.resolve()}/inspector/clinch-running`, { headers: { "x-clinch-cause": `${Date.now()}` } });
 }
+const reschedule = async (handle) => fetch(`http://127.0.0.1:${PORT}/actors/${await handle.resolve()}/reschedule?namespace=default`, { method: "POST", body: "{}" });
 /** The age of the oldest work, as a node asks for it. */
 const ageOf = async (id) => (await inspect(id, "clinch-running")).text();
 
@@ -40,7 +41,7 @@ export const runningWork = {
     const refused = assert.rejects(conn.pay(payee, key), { code: "restarting" });
     assert.equal(await handle.add(), 1);
     await delay(EARLY_MS);
-    await fetch(`http://127.0.0.1:${PORT}/actors/${await handle.resolve()}/reschedule?namespace=default`, { method: "POST", body: "{}" });
+    await reschedule(handle);
     await refused.finally(() => conn.dispose());
     assert.equal(await client.trading.getOrCreate([payee]).add(), 2);
   },
@@ -51,6 +52,19 @@ export const runningWork = {
     await conn.forward();
     await announceMove(handle);
     assert.equal(await conn.forward().finally(() => conn.dispose()), 2);
+  },
+
+  async "a queue loop that calls actors finishes its message before a move, and takes no other"(key) {
+    const { handle, id } = await open("trading", key);
+    const payee = client.trading.getOrCreate([`${key}-payee`]);
+    await Promise.all([reaches("work", key), handle.send("orders", key), handle.send("orders", key)]);
+    await announceMove(handle);
+    assert.notEqual(await ageOf(id), "");
+    letProceed(key);
+    while (await ageOf(id)) await delay(50);
+    await staysAt(payee, 1);
+    await reschedule(handle);
+    await staysAt(payee, 2);
   },
 
   async "work that a stop cuts off counts as a failure"(key) {

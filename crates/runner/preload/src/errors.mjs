@@ -167,3 +167,6 @@ export function notBegun(isHttp) {
   const [group, code] = isHttp ? ["guard", "actor_stopped_while_waiting"] : ["actor", "restarting"];
   return new Error(ERROR_PREFIX + JSON.stringify({ group, code, message: "the call has not begun, because its runner shuts down" }));
 }
+
+/** As RivetKit's native module ends a wait for a message in a stop. */
+export const abortedWait = () => new Error(ERROR_PREFIX + JSON.stringify({ group: "actor", code: "aborted", message: "Actor aborted" }));

@@ -1,11 +1,11 @@
 // Knows the work that a move or a shutdown waits for: actions from any caller, firings and the steps of workflows.
 //
 // Invariant: work counts until its result may leave, or until its own timeout. What a stop cuts off is reported as a failure.
-// Not here: requests and streams, which the node knows itself; messages, which have no timeout (`receipts.mjs`).
+// Not here: requests and streams, which the node knows itself; messages, which have no timeout (`receipts.mjs`, `last-calls.mjs`).
 
 import { Buffer } from "node:buffer";
 import { setTimeout as delay } from "node:timers/promises";
-import { afterLastCalls, noteQuestion } from "./last-calls.mjs";
+import { afterLastCalls, hasLastMessage, noteQuestion } from "./last-calls.mjs";
 import { gateOf } from "./ownership.mjs";
 import { reportFailure } from "./reports.mjs";
 import { atEnd, wrap } from "./wrap.mjs";
@@ -18,6 +18,8 @@ import { atEnd, wrap } from "./wrap.mjs";
 const QUESTION = "/inspector/clinch-running";
 /** How long a shutdown also waits for work that begins after its signal, and the time between its looks. */
 const [LATER_WORK_MS, LOOK_MS] = [1000, 20];
+/** The age that is given for the last message before a move. It counts as earlier work for all of the node's wait. */
+const LAST_MESSAGE_MS = 10_000;
 /** The time between two searches for work that was cut off. */
 const SWEEP_MS = 250;
 
@@ -71,7 +73,8 @@ export function noteRunningWork(callbacks, graceMs, timeoutMs) {
   const answer = async (error, payload) => {
     if (payload?.request?.uri !== QUESTION) return onRequest(error, payload);
     noteQuestion(payload);
-    const [oldest] = workOf(gateOf(payload.ctx));
+    const gate = gateOf(payload.ctx);
+    const [oldest] = hasLastMessage(gate) ? [{ began: performance.now() - LAST_MESSAGE_MS }] : workOf(gate);
     return { status: 200, body: Buffer.from(oldest ? `${Math.ceil(performance.now() - oldest.began)}` : "") };
   };
   callbacks.onRequest &&= answer;
