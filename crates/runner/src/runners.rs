@@ -63,14 +63,16 @@ pub trait ClusterView: Send + Sync + 'static {
     fn until_stopped<'a>(&'a self, namespace: Option<&'a str>) -> BoxFuture<'a, Vec<String>>;
 }
 
+type Encoded = Result<Vec<u8>, ActorError>;
+
 /// Converts between the CBOR of Rust's calls and the protocol of RivetKit's clients.
 pub struct ActionCodec {
     /// The request for an action with these arguments.
     pub request: fn(&str, &[u8]) -> Result<Request, ActorError>,
     /// The body of that request for a runner that reads markers.
-    pub with_markers: fn(&[u8]) -> Result<Vec<u8>, ActorError>,
+    pub with_markers: fn(&[u8]) -> Encoded,
     /// The result in a response with this status and body. The flag says whether that has markers.
-    pub result: fn(u16, &[u8], bool) -> Result<Vec<u8>, ActorError>,
+    pub result: fn(u16, &[u8], bool) -> Encoded,
 }
 
 /// The parts of a node that [`Runners`] uses.

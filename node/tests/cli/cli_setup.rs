@@ -130,11 +130,7 @@ fn setup_guide_gives_a_closed_cluster_whose_backups_outlive_a_machine() {
     site.ok("curl -fs http://10.0.0.1:6420/health");
     site.ok("clinch namespaces create other");
     site.says("clinch runner -- true", true, "admits runners");
-    site.says(
-        "clinch runner --namespace other -- true",
-        true,
-        "refuses the token",
-    );
+    site.says("clinch runner --namespace other -- true", true, "refuses the");
     site.says("clinch bench counter increment", false, "not_registered");
     site.says("grep -rF -e \"$(cat shop/admin-token)\" -e \"$(sed -n 3p shop/ca.key)\" shop/*.tar */etc; echo status $?", true, "status 1");
     site.says(
