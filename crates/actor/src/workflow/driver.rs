@@ -185,9 +185,6 @@ impl Driver {
     }
 
     async fn finish(&mut self, execution: &mut Execution, head: Head, arguments: &[u8]) -> Result<(), Halt> {
-        if planted!("step-before-replay-ends") && head.phase == Phase::Running {
-            execution.run.open(&self.turn);
-        }
         let replayed = execution
             .replay(&self.workflow, &head, arguments)
             .map_err(Halt::Parked)?;

@@ -129,7 +129,7 @@ fn check<A: Actor>(engine: &Engine, id: ActorId) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-pub(super) async fn workflow_with_a_new_step_is_parked_until_the_old_code_returns() {
+async fn workflow_with_a_new_step_is_parked_until_the_old_code_returns() {
     let (engine, id) = waiting_run::<Shop>().await;
     let shop = engine.get::<Shop>("a");
     CODE.set(Code::NewStep);

@@ -96,7 +96,7 @@ fn code_of<T: std::fmt::Debug>(result: Result<T>) -> String {
 #[cfg(all(feature = "planted", debug_assertions))]
 #[test]
 fn planted_bugs_of_workflows_are_found() {
-    let tests: [(&str, fn()); 8] = [
+    let tests: [(&str, fn()); 7] = [
         (
             "step-forgets-answers",
             late_steps::failed_step_that_is_continued_after_a_week_repeats_no_answered_write,
@@ -112,10 +112,6 @@ fn planted_bugs_of_workflows_are_found() {
         (
             "step-begins-without-record",
             inputs::key_of_a_step_is_not_changed_by_a_result_that_came_while_it_ran,
-        ),
-        (
-            "step-before-replay-ends",
-            changes::workflow_with_a_new_step_is_parked_until_the_old_code_returns,
         ),
         (
             "message-taken-without-record",
