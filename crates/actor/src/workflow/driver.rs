@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use clinch_types::{Reaction, WallMs, code, group, planted};
+use clinch_types::{Reaction, WallMs, code, group};
 
 use super::control::{self, BUSY_AHEAD, PARKED_AHEAD};
 use super::operations::bounded;
