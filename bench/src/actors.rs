@@ -6,7 +6,7 @@
 use clinch::prelude::*;
 use clinch_types::WallMs;
 use rand::rngs::StdRng;
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 
 use crate::workloads::data::actors::{Journal, Records, Stepper, Table};

@@ -10,7 +10,7 @@ use clinch::Cluster;
 use clinch_harness::load::{Caller, Failure, Http};
 use http::{StatusCode, Uri};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 use crate::actors::{BenchCounter, BenchCounterHandle, COUNTER};

@@ -31,7 +31,7 @@ pub(crate) fn run(asked: &Features) -> anyhow::Result<bool> {
     let program = std::env::current_exe().context("finding this program")?;
     let mut node = Command::new("node");
     let error = node.arg(script).arg(program).args(&asked.options).exec();
-    Err(anyhow::Error::new(error).context("starting `node`: install Node.js 22.15 or later"))
+    Err(anyhow::Error::new(error).context("starting `node`: install Node.js 26 or later"))
 }
 
 /// The cluster of `clinch-bench calls`.

@@ -2,7 +2,7 @@
 # For a first look: --build-arg PROFILE=quick
 ARG PROFILE=production
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 # For `--version`: --build-arg BUILD_CLINCH_COMMIT=$(git rev-parse HEAD)

@@ -23,7 +23,7 @@ use clinch_storage::{
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _, RaftStateMachine as _};
 use openraft::type_config::TypeConfigExt as _;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 const GROUPS: u32 = 3;
 const CHILD_DIR: &str = "CLINCH_CRASH_CHILD_DIR";

@@ -67,7 +67,7 @@ pub(super) async fn measure(asked: &Compare, dir: &Path, objects: u32) -> anyhow
         server.env(format!("RESTATE_{part}BIND_ADDRESS"), address(port));
     }
     let _server = Process::start(&mut server, &log)?;
-    let mut counter = Command::new(dir.join(format!("node_modules/node-linux-{ARCH}/bin/node")));
+    let mut counter = Command::new("node");
     counter
         .args(["counter.mjs", &service.to_string()])
         .env("RESTATE_LOGGING", "WARN")

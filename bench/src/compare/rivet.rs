@@ -47,7 +47,6 @@ impl Mode {
 pub(super) struct Rivet {
     dir: PathBuf,
     engine: PathBuf,
-    pub(super) node: PathBuf,
     pub(super) version: String,
 }
 
@@ -70,16 +69,8 @@ impl Rivet {
         let engine = dir.join(format!(
             "node_modules/@rivetkit/engine-cli-linux-{ARCH}-musl/rivet-engine"
         ));
-        let node = dir.join("node_modules/node/bin/node");
-        for program in [&engine, &node] {
-            ensure!(program.exists(), "npm did not install {}", program.display());
-        }
-        Ok(Self {
-            engine,
-            node,
-            version,
-            dir,
-        })
+        ensure!(engine.exists(), "npm did not install {}", engine.display());
+        Ok(Self { engine, version, dir })
     }
 
     /// Measures increments on Rivet's engine.
@@ -173,7 +164,7 @@ impl Rivet {
 
     /// Starts a process with the actors.
     pub(super) fn runner(&self, url: &str, mode: Mode) -> anyhow::Result<Process> {
-        let mut command = Command::new(&self.node);
+        let mut command = Command::new("node");
         command.args((mode == Mode::Preload).then_some("--import=./durable.mjs"));
         command.args(["counter.mjs", url]).current_dir(&self.dir);
         Process::start(command.env("RIVET_TOKEN", "bench"), &self.runner_log())

@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::Context as _;
 use clinch_harness::load::{Caller, Failure};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 

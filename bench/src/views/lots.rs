@@ -8,7 +8,7 @@ use clinch::{Cluster, SystemClock, ViewStatus};
 use clinch_harness::load::{Caller, Failure};
 use clinch_types::Clock as _;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 

@@ -8,7 +8,7 @@ use clinch_harness::load::{Caller, Done, Failure, Http, Latency, Load, Pace, Pla
 use clinch_types::NodeId;
 use http::{StatusCode, Uri};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;

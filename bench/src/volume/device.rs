@@ -8,7 +8,11 @@ use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, ensure};
-use fuser::{FileAttr, FileType, KernelConfig, ReplyAttr, ReplyData, ReplyWrite, Request};
+use fuser::{
+    FileAttr, FileHandle, FileType, INodeNo, KernelConfig, LockOwner, OpenFlags, ReplyAttr, ReplyData,
+    ReplyWrite, Request, WriteFlags,
+};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::later::Later;
@@ -22,32 +26,32 @@ const SIZE: u64 = 16 << 30;
 const SECTOR: usize = 4096;
 
 struct Device {
-    sectors: HashMap<usize, Vec<u8>>,
+    sectors: Mutex<HashMap<usize, Vec<u8>>>,
     /// When the allowance is enough for the requests so far.
-    free_at: Instant,
+    free_at: Mutex<Instant>,
     answers: Later,
 }
 
 impl Device {
-    fn answer(&mut self, bytes: usize, answer: impl FnOnce() + Send + 'static) {
+    fn answer(&self, bytes: usize, answer: impl FnOnce() + Send + 'static) {
         let now = Instant::now();
-        self.free_at = self.free_at.max(now - BURST)
+        let mut free_at = self.free_at.lock();
+        *free_at = (*free_at).max(now - BURST)
             + REQUEST.max(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND));
-        self.answers.at(self.free_at.max(now) + LATENCY, answer);
+        self.answers.at((*free_at).max(now) + LATENCY, answer);
     }
 }
 
 impl fuser::Filesystem for Device {
-    fn init(&mut self, _: &Request<'_>, config: &mut KernelConfig) -> Result<(), i32> {
-        // Otherwise the kernel sends one request at a time.
-        let overlaps = config.add_capabilities(fuser::consts::FUSE_ASYNC_DIO).is_ok()
-            && config.set_max_background(64).is_ok();
-        overlaps
-            .then_some(())
-            .ok_or(rustix::io::Errno::NOSYS.raw_os_error())
+    fn init(&mut self, _: &Request, config: &mut KernelConfig) -> std::io::Result<()> {
+        // So many requests may overlap.
+        config
+            .set_max_background(64)
+            .map(drop)
+            .map_err(|_| std::io::ErrorKind::Unsupported.into())
     }
 
-    fn getattr(&mut self, _: &Request<'_>, ino: u64, _: Option<u64>, reply: ReplyAttr) {
+    fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         let [atime, mtime, ctime, crtime] = [UNIX_EPOCH; 4];
         let file = FileAttr {
             ino,
@@ -70,19 +74,19 @@ impl fuser::Filesystem for Device {
     }
 
     fn read(
-        &mut self,
-        _: &Request<'_>,
-        _: u64,
-        _: u64,
-        at: i64,
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        at: u64,
         len: u32,
-        _: i32,
-        _: Option<u64>,
+        _: OpenFlags,
+        _: Option<LockOwner>,
         reply: ReplyData,
     ) {
         let mut bytes = vec![0; len as usize];
-        for (number, sector) in (at as usize / SECTOR..).zip(bytes.chunks_exact_mut(SECTOR)) {
-            if let Some(stored) = self.sectors.get(&number) {
+        for (number, sector) in (at as usize / SECTOR..).zip(bytes.as_chunks_mut::<SECTOR>().0) {
+            if let Some(stored) = self.sectors.lock().get(&number) {
                 sector.copy_from_slice(stored);
             }
         }
@@ -90,19 +94,20 @@ impl fuser::Filesystem for Device {
     }
 
     fn write(
-        &mut self,
-        _: &Request<'_>,
-        _: u64,
-        _: u64,
-        at: i64,
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        at: u64,
         bytes: &[u8],
-        _: u32,
-        _: i32,
-        _: Option<u64>,
+        _: WriteFlags,
+        _: OpenFlags,
+        _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
         self.sectors
-            .extend((at as usize / SECTOR..).zip(bytes.chunks_exact(SECTOR).map(<[u8]>::to_vec)));
+            .lock()
+            .extend((at as usize / SECTOR..).zip(bytes.as_chunks::<SECTOR>().0.iter().map(Vec::from)));
         let len = bytes.len();
         self.answer(len, move || reply.written(len as u32));
     }
@@ -117,11 +122,12 @@ pub(crate) fn serve(dir: &Path) -> anyhow::Result<()> {
     rustix::process::nice(-15).context("raising the priority")?;
     let file = tempfile::NamedTempFile::new()?;
     let device = Device {
-        sectors: HashMap::new(),
-        free_at: Instant::now(),
+        sectors: Mutex::default(),
+        free_at: Mutex::new(Instant::now()),
         answers: Later::start()?,
     };
-    let _mounted = fuser::spawn_mount2(device, file.path(), &[]).context("mounting with FUSE")?;
+    let _mounted =
+        fuser::spawn_mount(device, file.path(), &fuser::Config::default()).context("mounting with FUSE")?;
     let device = run(
         "losetup --find --show --direct-io=on --sector-size 4096",
         file.path(),

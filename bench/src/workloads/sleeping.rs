@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clinch_harness::load::{Caller, Failure, Load, Pace, Plan};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::actors::{Sleeper, SleeperHandle};
 use crate::bed::Bed;

@@ -125,7 +125,7 @@ fn find_run(old: &[u8], new: &[u8], len: usize) -> Option<(usize, usize)> {
 
 /// How many bytes at the starts are equal.
 fn equal_start(one: &[u8], two: &[u8]) -> usize {
-    let blocks = one.chunks_exact(BLOCK).zip(two.chunks_exact(BLOCK));
+    let blocks = std::iter::zip(one.as_chunks::<BLOCK>().0, two.as_chunks::<BLOCK>().0);
     let whole = blocks.take_while(|(one, two)| one == two).count() * BLOCK;
     let bytes = one[whole..].iter().zip(&two[whole..]);
     whole + bytes.take_while(|(one, two)| one == two).count()

@@ -380,7 +380,7 @@ impl Client {
     reason = "the seam's production side: a session id must be unique, not repeatable"
 )]
 fn draw_session() -> SessionId {
-    use rand::Rng;
+    use rand::RngExt;
     SessionId(rand::rng().random())
 }
 

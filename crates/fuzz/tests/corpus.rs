@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use clinch_fuzz::{TARGETS, corpus, corpus_dir, samples};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Maximum time for an input. Long enough for a busy machine.
 const SLOW: Duration = Duration::from_secs(10);

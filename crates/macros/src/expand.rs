@@ -48,7 +48,7 @@ pub(crate) fn actor(attr: TokenStream, mut block: ItemImpl) -> TokenStream {
 
 /// Checks the block and returns the name of its type.
 fn check_block(block: &ItemImpl) -> syn::Result<Ident> {
-    if let Some((_, path, _)) = &block.trait_ {
+    if let Some((path, _)) = &block.trait_ {
         return Err(syn::Error::new(
             path.span(),
             "`#[actor]` stands on an `impl` block of the type itself",

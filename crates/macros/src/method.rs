@@ -367,8 +367,10 @@ fn action_name(
             if is_alias {
                 check_wire_name(&literal.value()).map_err(|why| syn::Error::new(literal.span(), why))?;
                 // It may be the earlier name of the function, whose name on the wire was in camelCase.
-                let of_function =
-                    Some(camel_case_of(&literal.value())).filter(|_| literal.value().contains('_'));
+                let of_function = literal
+                    .value()
+                    .contains('_')
+                    .then(|| camel_case_of(&literal.value()));
                 aliases.extend(of_function.into_iter().chain([literal.value()]));
             } else {
                 (name, span) = (literal.value(), literal.span());
@@ -418,7 +420,7 @@ pub(crate) fn check_unmarked(function: &mut ImplItemFn) -> syn::Result<()> {
 
 /// Refuses signatures that calls over the network cannot support.
 pub(crate) fn check_plain(sig: &Signature) -> syn::Result<()> {
-    if let Some(unsafety) = &sig.unsafety {
+    if let syn::Safety::Unsafe(unsafety) = &sig.safety {
         return Err(syn::Error::new(
             unsafety.span(),
             "actions and hooks are not unsafe",
@@ -517,9 +519,9 @@ pub(crate) fn param(typed: &syn::PatType, sig: &Signature, is_last: bool) -> syn
 }
 
 fn receiver_of(this: &syn::Receiver) -> syn::Result<Receiver> {
-    match (&this.reference, &this.mutability, &this.colon_token) {
-        (Some(_), Some(_), None) => Ok(Receiver::Exclusive),
-        (Some(_), None, None) => Ok(Receiver::Shared),
+    match this.kind {
+        syn::ReceiverKind::Reference(.., Some(_)) => Ok(Receiver::Exclusive),
+        syn::ReceiverKind::Reference(.., None) => Ok(Receiver::Shared),
         _ => Err(syn::Error::new(
             this.span(),
             "an action cannot take `self` by value: use `&mut self` to change the actor, `&self` to read it, no `self` to run concurrently",

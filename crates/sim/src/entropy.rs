@@ -160,7 +160,7 @@ mod tests {
     use std::collections::hash_map::RandomState;
     use std::hash::BuildHasher as _;
 
-    use rand::Rng as _;
+    use rand::RngExt as _;
 
     /// The values that the libraries of a node draw, on a new thread.
     #[expect(

@@ -33,7 +33,7 @@ fn has_shared_limit() -> bool {
 fn take(bytes: i64) -> bool {
     let more = |taken: i64| Some(taken + bytes).filter(|taken| *taken <= SHARED_MAX.load(Ordering::Relaxed));
     SHARED
-        .fetch_update(Ordering::Relaxed, Ordering::Relaxed, more)
+        .try_update(Ordering::Relaxed, Ordering::Relaxed, more)
         .is_ok()
 }
 

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use quinn::ConnectionId;
-use rand::Rng;
+use rand::RngExt;
 
 use crate::config::TransportConfig;
 
@@ -70,7 +70,7 @@ pub(crate) fn silence_max(near: Duration, round_trip: Duration) -> Duration {
 }
 
 /// Draws the first connection id of a far dialler.
-pub(crate) fn far_id(rng: &mut impl Rng) -> ConnectionId {
+pub(crate) fn far_id(rng: &mut impl RngExt) -> ConnectionId {
     ConnectionId::new(&rng.random::<[u8; FAR_ID_BYTES]>())
 }
 

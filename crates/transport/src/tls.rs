@@ -16,7 +16,7 @@ use quinn::{
     MtuDiscoveryConfig, ServerConfig, TransportConfig as Quic, VarInt,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
@@ -237,11 +237,7 @@ fn endpoint(config: &TransportConfig, identity: &CertBundle) -> io::Result<Endpo
     let mut endpoint = EndpointConfig::new(Arc::new(ResetKey::derive(identity)?));
     let seed = config.rng_seed;
     endpoint
-        .cid_generator(move || {
-            Box::new(ConnectionIds(
-                seed.map_or_else(StdRng::from_os_rng, StdRng::from_seed),
-            ))
-        })
+        .cid_generator(move || Box::new(ConnectionIds(seed.map_or_else(rand::make_rng, StdRng::from_seed))))
         .rng_seed(config.rng_seed)
         .max_udp_payload_size(config.mtu_upper_bound.unwrap_or(UDP_PAYLOAD).max(UDP_PAYLOAD))
         .map_err(invalid)?;

@@ -94,9 +94,7 @@ impl Transport {
         let server = bind.map(|_| quic.near.server);
         let endpoint =
             quinn::Endpoint::new_with_abstract_socket(quic.endpoint, server, socket, Arc::new(TokioRuntime))?;
-        let rng = config
-            .rng_seed
-            .map_or_else(StdRng::from_os_rng, StdRng::from_seed);
+        let rng = config.rng_seed.map_or_else(rand::make_rng, StdRng::from_seed);
         let shared = Arc::new(Shared {
             config,
             endpoint,

@@ -25,32 +25,39 @@ macro_rules! id {
 
 id!(
     /// Identifies a node permanently. Never reused, not even after the node has left.
-    NodeId(u64), "{}"
+    NodeId(u64),
+    "{}"
 );
 id!(
     /// The number of a node's start. Grows at each start.
-    Incarnation(u64), "{}"
+    Incarnation(u64),
+    "{}"
 );
 id!(
     /// A fixed group of slots with one Raft group.
-    ShardId(u32), "{}"
+    ShardId(u32),
+    "{}"
 );
 id!(
     /// One of the 1,024 fixed hash buckets of keys. Slots are grouped into shards.
-    Slot(u16), "{}"
+    Slot(u16),
+    "{}"
 );
 id!(
     /// The ownership number of a shard: the Raft term of its leader. It grows at each change of owner. Writes of an
     /// older epoch are refused.
-    Epoch(u64), "{}"
+    Epoch(u64),
+    "{}"
 );
 id!(
     /// A set of nodes close to each other that hold a shard's replicas. A cluster with one region only has region `0`.
-    RegionId(u16), "{}"
+    RegionId(u16),
+    "{}"
 );
 id!(
     /// The number of committed turns of an actor. Grows by one with each committed turn.
-    Version(u64), "{}"
+    Version(u64),
+    "{}"
 );
 
 impl ShardId {
@@ -73,12 +80,14 @@ impl Slot {
 
 id!(
     /// Identifies a cluster. Drawn when the cluster is created. Prevents nodes of different clusters from connecting.
-    ClusterId(u128), "{:032x}"
+    ClusterId(u128),
+    "{:032x}"
 );
 
 id!(
     /// Identifies a source of requests (a client, a gateway) during one run of its process. Drawn at random.
-    SessionId(u128), "{:032x}"
+    SessionId(u128),
+    "{:032x}"
 );
 
 /// Identifies one request. A retry has the same id, so the request takes effect at most once.

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
 use anyhow::Context as _;
-use rand::Rng;
+use rand::RngExt;
 
 use super::recording::Event;
 
@@ -72,7 +72,7 @@ pub(super) struct Cut {
 
 impl Cut {
     /// A random behaviour: half have a volatile cache. Many keep either all or no writes, as real devices mostly do.
-    pub(super) fn any(rng: &mut impl Rng) -> Self {
+    pub(super) fn any(rng: &mut impl RngExt) -> Self {
         Self {
             volatile_cache: rng.random(),
             kept: [0.0, 0.1, 0.5, 0.9, 1.0][rng.random_range(0..5)],
@@ -210,7 +210,7 @@ impl<'a> Disk<'a> {
     }
 
     /// A possible content after the power cut.
-    pub(super) fn after(&self, cut: Cut, rng: &mut impl Rng) -> Image {
+    pub(super) fn after(&self, cut: Cut, rng: &mut impl RngExt) -> Image {
         let changes = if rng.random_bool(cut.kept) {
             self.renamed.len()
         } else {
@@ -269,7 +269,7 @@ struct Page {
 }
 
 impl Page {
-    fn cut(&mut self, cut: Cut, rng: &mut impl Rng) {
+    fn cut(&mut self, cut: Cut, rng: &mut impl RngExt) {
         self.kept = if rng.random_bool(cut.kept) {
             self.writes
         } else {
@@ -294,7 +294,7 @@ impl Page {
 }
 
 impl Node<'_> {
-    fn after(&self, cut: Cut, rng: &mut impl Rng) -> Vec<u8> {
+    fn after(&self, cut: Cut, rng: &mut impl RngExt) -> Vec<u8> {
         let mut pages: BTreeMap<usize, Page> = BTreeMap::new();
         for (_, change) in &self.unsynced {
             match *change {

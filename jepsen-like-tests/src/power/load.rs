@@ -6,7 +6,7 @@
 use clinch_storage::BatchBuilder;
 use clinch_storage::raft::{Entry, EntryPayload, log_id};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 /// Every key whose number is a multiple of this one is never deleted.
 const KEPT: u32 = 8;

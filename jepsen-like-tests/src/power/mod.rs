@@ -18,7 +18,7 @@ use clap::{Args, ValueEnum};
 use clinch_storage::Engine;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use disk::{Cut, Disk, Image};
 use load::Load;

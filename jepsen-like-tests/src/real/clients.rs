@@ -9,7 +9,7 @@ use clinch_client::{Client, ClientConfig, Cluster};
 use clinch_types::{NodeId, SessionId};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 

@@ -10,7 +10,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clinch::simulate::LinkRule;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 /// In these seeds nodes always join and leave, and half of them have two regions. The report uses them.

@@ -12,7 +12,7 @@ use clinch::simulate::{Machine, Simulate as _, Simulation, entropy};
 use clinch::{RaftConfig, Registry, StorageConfig, Tuning};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::backups::Backups;
 use super::clients::callers::Callers;

@@ -9,7 +9,7 @@ use clinch_test_support::HttpRequest;
 use jepsen_like_tests::bank::{self, Release, audit, trade};
 use jepsen_like_tests::bed::{Bed, READY_MAX};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::Value;
 use tokio::time::Instant;
 

@@ -7,7 +7,7 @@ use jepsen_like_tests::bed::{Bed, READY_MAX, keys, number};
 use jepsen_like_tests::workload::{ClientPlan, Load};
 use jepsen_like_tests::{checkers, history};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::ONE_AT_A_TIME;
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use clinch_test_support::HttpRequest;
 use jepsen_like_tests::sim::for_each_seed;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use laws::{MAY_STOP, READY, RECOVERY, STATUS};
 use site::{Addressing, Site};

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clinch_storage::{FileDisk, FileStore, StateStore as _};
 use clinch_test_support::DiskImage;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use crate::cli_support::nodes::{MAKE, Nodes, curl};

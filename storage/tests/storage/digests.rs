@@ -93,7 +93,7 @@ impl Subject {
                 index,
                 &[(
                     &(index % KEYS).to_string(),
-                    Some(&*index.to_string()).filter(|_| !index.is_multiple_of(7)),
+                    (!index.is_multiple_of(7)).then_some(&*index.to_string()),
                 )],
             )
         };

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_storage::{Engine, FileDisk, FileStore, KeyWrite, StateStore};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tempfile::TempDir;
 
 use crate::util::folder_for_sled;

@@ -10,7 +10,7 @@ use clap::Parser;
 use etcd_client::Client;
 use hdrhistogram::Histogram;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 use tokio::task::JoinSet;
 

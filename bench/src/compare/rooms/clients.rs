@@ -112,12 +112,7 @@ struct Client {
 }
 
 impl Client {
-    async fn run(
-        &mut self,
-        gateway: &str,
-        spare: Option<String>,
-        opening: &Semaphore,
-    ) -> anyhow::Result<std::convert::Infallible> {
+    async fn run(&mut self, gateway: &str, spare: Option<String>, opening: &Semaphore) -> anyhow::Result<!> {
         let permit = opening.acquire().await?;
         let opened = self.connect(gateway).await?;
         drop(permit);

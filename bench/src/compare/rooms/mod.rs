@@ -98,13 +98,10 @@ pub(super) async fn measure(asked: &Compare, dir: &Path) -> anyhow::Result<Vec<R
                 figures,
             });
         };
-        add(
-            format!("Bun {bun}"),
-            of_peer(asked, &peer, Path::new("bun"), size).await,
-        );
+        add(format!("Bun {bun}"), of_peer(asked, &peer, "bun", size).await);
         add(
             format!("`ws` {ws} on Node.js"),
-            of_peer(asked, &peer, &rivet.node, size).await,
+            of_peer(asked, &peer, "node", size).await,
         );
         add(
             format!("Clinch {own}, Rust"),
@@ -118,7 +115,7 @@ pub(super) async fn measure(asked: &Compare, dir: &Path) -> anyhow::Result<Vec<R
     Ok(runs)
 }
 
-async fn of_peer(asked: &Compare, dir: &Path, program: &Path, size: Size) -> anyhow::Result<Figures> {
+async fn of_peer(asked: &Compare, dir: &Path, program: &str, size: Size) -> anyhow::Result<Figures> {
     let ([port], log) = (ports()?, dir.join("server.log"));
     let server = Process::start(
         Command::new(program)

@@ -11,7 +11,7 @@ use clinch::RawHandle;
 use clinch_harness::load::{Caller, Failure, Pace, Plan};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::Instant;
 
 use self::actors::{MESSAGE_BYTES, STEPS, Table};

@@ -240,7 +240,7 @@ impl Turn {
         Some(OpenCall {
             turn,
             _session: session,
-            named: Some(named).filter(|_| !matches!(call.op, CallOp::Http(_))),
+            named: (!matches!(call.op, CallOp::Http(_))).then_some(named),
         })
     }
 

@@ -1,20 +1,10 @@
 // Compiles right.ts and wrong.ts and checks the errors of the compiler. Ends with `N passed, N failed`.
+import { spawnSync } from "node:child_process";
 import { readFileSync } from "node:fs";
-import { dirname, join } from "node:path";
-import { fileURLToPath } from "node:url";
-import ts from "typescript";
+import { join } from "node:path";
 
-const here = dirname(fileURLToPath(import.meta.url));
-const options = {
-	strict: true,
-	noEmit: true,
-	skipLibCheck: true,
-	module: ts.ModuleKind.NodeNext,
-	moduleResolution: ts.ModuleResolutionKind.NodeNext,
-	target: ts.ScriptTarget.ES2022,
-	lib: ["lib.es2022.d.ts", "lib.dom.d.ts"],
-	types: [],
-};
+const here = import.meta.dirname;
+const options = "--strict --noEmit --skipLibCheck --module nodenext --target es2025 --lib es2025,dom --pretty false".split(" ");
 let passed = 0;
 let failed = 0;
 
@@ -25,11 +15,12 @@ function check(what, ok, details) {
 
 // The compiler errors, with their lines and whether they are in this file.
 function errors(file) {
-	const program = ts.createProgram([join(here, file)], options);
-	return ts.getPreEmitDiagnostics(program).map((found) => {
-		const at = found.file?.getLineAndCharacterOfPosition(found.start);
-		const text = `TS${found.code}: ${ts.flattenDiagnosticMessageText(found.messageText, "\n")}`;
-		return { own: found.file?.fileName.endsWith(`/${file}`), line: at?.line, code: `TS${found.code}`, text: `${found.file?.fileName}:${at?.line + 1} ${text}` };
+	const tsc = spawnSync(join(here, "node_modules/.bin/tsc"), [...options, file], { cwd: here, encoding: "utf8" });
+	if (tsc.error) throw tsc.error;
+	// The further lines of an error are indented.
+	return `${tsc.stdout}${tsc.stderr}`.split(/\n(?! )/).filter(Boolean).map((text) => {
+		const [, name, line, code] = text.match(/^(.+?)\((\d+),\d+\): error (TS\d+)/) ?? [];
+		return { own: name === file, line: line - 1, code, text };
 	});
 }
 

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use clinch_types::NodeId;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::net::UdpSocket;
 use tokio_util::sync::CancellationToken;
 

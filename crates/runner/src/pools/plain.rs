@@ -4,7 +4,6 @@
 //! On disk: the KV entry `p` of the actor with the pools, and of its mirrors, is a [`Decisions`]. The last release ignores it.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
@@ -162,7 +161,7 @@ impl<'a> PlainRunners<'a> {
 }
 
 /// Allows the pool of a runner that only the upgrade has admitted. The owner of the pools may not know this rule yet.
-pub(crate) async fn keep_admitted(runners: &Runners, runner: Option<&RunnerInfo>) -> Infallible {
+pub(crate) async fn keep_admitted(runners: &Runners, runner: Option<&RunnerInfo>) -> ! {
     if let Some(runner) = runner {
         let plain = PlainRunners::of(runners, &runner.namespace);
         while plain.set(&runner.pool, Plain::AllowedAtUpgrade).await.is_err() {

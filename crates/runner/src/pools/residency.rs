@@ -5,7 +5,6 @@
 //! On disk: the KV entry `r` of the actor with the pools is a [`Homes`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
@@ -122,9 +121,9 @@ impl<'a> Residency<'a> {
 }
 
 /// Records a runner whenever its namespace is pinned to its region.
-pub(crate) async fn record(runners: &Runners, runner: &RunnerInfo) -> Infallible {
+pub(crate) async fn record(runners: &Runners, runner: &RunnerInfo) -> ! {
     if runner.is_serverless {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     }
     let residency = Residency::of(runners, &runner.namespace, &runner.pool);
     loop {

@@ -3,7 +3,6 @@
 //! Not here: how one actor stops (`generation`), and where it starts again (`directory`).
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -108,16 +107,16 @@ async fn eviction_of(socket: &Socket) -> Option<Eviction> {
 
 /// Gives some actors to later runners that have far fewer. Otherwise a deploy leaves them all on the runner that was replaced first.
 /// A move interrupts background work, which a node cannot see. So only a new runner gives actors away, and only restarted ones.
-pub(super) async fn spread(socket: &Socket) -> Infallible {
+pub(super) async fn spread(socket: &Socket) -> ! {
     let runners = &socket.runners;
     if socket.info.is_serverless {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     }
     loop {
         tokio::time::sleep(SPREAD_PAUSE).await;
         let (own, now) = (socket.info_now(), runners.clock.wall());
         if now.0.saturating_sub(own.connected.0) > NEW_RUNNER_MS {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
         let new = runners.directory.all(|other| own.surplus_over(other) > 0);
         let Some(surplus) = new.iter().map(|other| own.surplus_over(other)).max() else {

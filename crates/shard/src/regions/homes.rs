@@ -111,7 +111,7 @@ pub(crate) fn next_home(homes: &Homes, me: RegionId, born: RegionId) -> Option<R
         next.copied()
     } else {
         // The caller has an old hint.
-        Some(born).filter(|_| !left.is_empty())
+        (!left.is_empty()).then_some(born)
     }
 }
 

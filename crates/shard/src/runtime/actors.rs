@@ -116,7 +116,7 @@ impl Actors {
 
     /// Reads the memory that a turn of these actors begins with. The loops are short, so that the processor overlaps their reads.
     pub(crate) fn prefetch(&self, ids: impl Iterator<Item = ActorId>) {
-        let actors: SmallVec<[&Activation; 64]> = ids.filter_map(|id| self.get(&id)).collect();
+        let actors: SmallVec<&Activation, 64> = ids.filter_map(|id| self.get(&id)).collect();
         for actor in &actors {
             black_box((
                 actor.used,

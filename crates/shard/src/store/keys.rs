@@ -8,7 +8,7 @@ use std::io;
 use bincode::{Decode, Encode};
 use clinch_actor::ScheduleId;
 use clinch_types::{ActorId, Epoch, Key, RequestId, SessionId, ShardId, Slot, WallMs, hash_128};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::kinds::RecordKind;
 
@@ -18,7 +18,7 @@ pub(crate) struct KeyHash(pub(crate) u128);
 
 impl KeyHash {
     pub(crate) fn of(namespace: &str, name: &str, key: &Key) -> Self {
-        let mut parts: SmallVec<[&[u8]; 6]> = smallvec![namespace.as_bytes(), name.as_bytes()];
+        let mut parts: SmallVec<&[u8], 6> = SmallVec::from([namespace.as_bytes(), name.as_bytes()]);
         parts.extend(key.components().iter().map(|c| c.as_bytes()));
         Self(hash_128(&parts))
     }

@@ -60,8 +60,7 @@ fn one(
     report: &mut Report,
 ) {
     let mut kept = BTreeSet::new();
-    for pair in look.list.chunks_exact(2) {
-        let [number, place] = *pair else { continue };
+    for &[number, place] in look.list.as_chunks().0 {
         if !kept.insert(number) {
             report.add(Law::Buys, &[look], format!("the buyer has {number} twice"));
         }
@@ -89,7 +88,7 @@ fn one(
             && buy.return_ns < Some(look.invoke_ns)
         {
             let pair = [number, place];
-            if !look.list.chunks_exact(2).any(|kept| kept == pair) {
+            if !look.list.as_chunks::<2>().0.contains(&pair) {
                 let text = format!(
                     "buying {number} returned position {place}, but the buyer does not have it there"
                 );

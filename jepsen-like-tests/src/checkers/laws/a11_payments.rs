@@ -76,7 +76,7 @@ fn parts(look: &Placed<'_>) -> (Book, Book) {
     let count = list.first().and_then(|n| usize::try_from(*n).ok()).unwrap_or(0);
     let rest = list.get(1..).unwrap_or_default();
     let (paid, got) = rest.split_at(count.min(rest.len()));
-    let pairs = |list: &[i64]| list.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect();
+    let pairs = |list: &[i64]| list.as_chunks().0.iter().map(|&[one, two]| (one, two)).collect();
     (pairs(paid), pairs(got))
 }
 

@@ -20,7 +20,7 @@ use clap::ValueEnum;
 use clinch_types::NodeId;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::clients::Clients;
 use super::finding::{RECOVERS, STAYS};

@@ -37,7 +37,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The options of a run for its runners.
 #[derive(Debug, clap::Args)]
 pub(super) struct PaymentArgs {
-    /// A folder `node_modules` with RivetKit: adds durable runners, payments and their faults. Needs Node.js 22
+    /// A folder `node_modules` with RivetKit: adds durable runners, payments and their faults. Needs Node.js 26
     #[arg(long, value_name = "DIR")]
     pub(super) rivetkit: Option<PathBuf>,
     /// The program whose preload the runners get; default: that of the nodes

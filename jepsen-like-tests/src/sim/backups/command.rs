@@ -18,7 +18,7 @@ use clinch_types::{Clock, WallMs};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::sync::oneshot;
 
 use super::chains::{CHAINS, Counts};

@@ -32,7 +32,7 @@ use clinch_transport::{CertBundle, Sockets, TransportConfig};
 use clinch_types::{NodeId, SessionId};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::Broken;
 use crate::doors::{Direct, Door, Wire};

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use clinch_types::CallRequest;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{Manner, Member, Way};
 use crate::doors::Direct;

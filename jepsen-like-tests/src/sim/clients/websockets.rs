@@ -14,7 +14,7 @@ use clinch::Node;
 use clinch::simulate::Simulation;
 use futures_util::{SinkExt as _, StreamExt as _};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tokio::io::DuplexStream;
 use tokio::task::JoinHandle;

@@ -16,7 +16,7 @@ use clinch::simulate::Simulation;
 use clinch_types::find::Query;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::task::JoinHandle;
 
 pub(super) use self::aimed::broken;

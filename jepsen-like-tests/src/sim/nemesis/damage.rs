@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clinch::simulate::Simulation;
 use clinch_storage::SimDisk;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
 use super::Nemesis;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clinch::simulate::Simulation;
 use clinch_storage::SimFaults;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{Nemesis, Undo};
 use crate::sim::{Broken, Fault};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clinch::Cluster;
 use clinch::simulate::Simulation;
 use futures_util::future::join_all;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
 use super::Nemesis;
@@ -39,7 +39,7 @@ impl Nemesis {
         if !self.has_lasting_disk || !are_all_there {
             return;
         }
-        let founders: Vec<usize> = [0, 1, 2].choose_multiple(&mut self.rng, 2).copied().collect();
+        let founders: Vec<usize> = [0, 1, 2].sample(&mut self.rng, 2).copied().collect();
         let (node, through, is_hung) = (founders[0], founders[1], self.rng.random());
         sim.disk(node).set_hung(is_hung);
         sim.disk(node).set_free((!is_hung).then_some(LOW_SPACE[2]));

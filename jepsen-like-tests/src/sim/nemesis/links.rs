@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clinch::simulate::{Machine, Simulation};
 use clinch_types::{NodeId, ShardId};
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{Nemesis, Parting, Undo};
 use crate::sim::Fault;

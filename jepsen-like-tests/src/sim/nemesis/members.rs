@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clinch::simulate::Simulation;
 use clinch_test_support::HttpRequest;
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde_json::Value;
 
 use super::Nemesis;

@@ -19,7 +19,7 @@ use std::time::Duration;
 use clinch::simulate::{LinkRule, Machine, MachineClock, Simulation};
 use clinch_storage::SimFaults;
 use clinch_types::{Clock as _, ShardId};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use self::members::Removal;

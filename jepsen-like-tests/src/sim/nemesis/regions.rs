@@ -3,7 +3,7 @@
 //! Clients outside of the cluster are in the first region.
 
 use clinch::simulate::{LinkRule, Machine, Simulation};
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{Nemesis, Undo};
 use crate::sim::Fault;

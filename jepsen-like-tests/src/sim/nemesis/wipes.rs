@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use clinch::simulate::Simulation;
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde_json::Value;
 
 use super::Nemesis;

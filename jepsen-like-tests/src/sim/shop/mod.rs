@@ -18,7 +18,7 @@ use clinch::{Client, Cluster, Consistency, Error, Registry};
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;

@@ -17,7 +17,7 @@ use clinch_test_support::HttpResponse;
 use clinch_types::{ActorError, Clock, Version, code, codec, group};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

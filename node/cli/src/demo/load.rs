@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use rand::RngExt as _;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng};
 use tokio::task::JoinSet;
 
 use super::door::{Door, Fault};
@@ -27,7 +27,7 @@ pub(super) struct Run {
 impl Run {
     /// A run with new counters, which no other run has used.
     pub(super) fn new(actors: usize, door: Door) -> Self {
-        let run: u64 = StdRng::from_os_rng().random();
+        let run: u64 = rand::make_rng::<StdRng>().random();
         let keys = (0..actors).map(|i| format!("demo-{run:016x}-{i}")).collect();
         Self {
             ledger: Ledger::new(actors),
@@ -53,7 +53,7 @@ impl Run {
 
     async fn call_on(self: Arc<Self>, index: usize) {
         let door = self.door.for_caller(index);
-        let mut rng = StdRng::from_os_rng();
+        let mut rng = rand::make_rng::<StdRng>();
         while !self.stop.load(Ordering::Relaxed) {
             let actor = rng.random_range(0..self.ledger.len());
             let fine = if rng.random_ratio(1, READ_EVERY) {

@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 
 use anyhow::{Context, ensure};
 use parking_lot::Mutex;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng};
 
 use super::reservation::PortReservation;
 
@@ -107,7 +107,7 @@ pub fn free_port() -> anyhow::Result<u16> {
 /// Finds a free port. No two nodes of this process get the same, even if neither has started yet.
 fn free() -> anyhow::Result<Place> {
     static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    let mut rng = StdRng::from_os_rng();
+    let mut rng = rand::make_rng::<StdRng>();
     for _ in 0..1000 {
         let port = rng.random_range(FREE);
         if !GIVEN.lock().insert(port) {

@@ -119,7 +119,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let cd = format!("cd {}", for_shell(&args.folder));
     let typescript = |first_step: &str| {
         format!(
-            "{name} is a new TypeScript project. It needs Node.js 22.18 or later.\n{about}\nNext:\n  {first_step}{cd}\n  npm install\n  \
+            "{name} is a new TypeScript project. It needs Node.js 26 or later.\n{about}\nNext:\n  {first_step}{cd}\n  npm install\n  \
              npm test\n  npm run dev"
         )
     };

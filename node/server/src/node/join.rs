@@ -4,7 +4,6 @@
 //! Not here: who may join (`membership`), the other side of a join (`control`).
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -376,7 +375,7 @@ impl Presence {
     ///
     /// # Errors
     /// When the cluster refuses the node.
-    async fn report(&self, is_new: bool) -> anyhow::Result<Infallible> {
+    async fn report(&self, is_new: bool) -> anyhow::Result<!> {
         self.raft.doubts().until_may_join().await;
         if !is_new && let Err(refusal) = self.announce(EndsBy::AnyRefusal).await {
             // Members that have lost their data and belong to another cluster now must not end the node that has the data.
@@ -392,7 +391,7 @@ impl Presence {
     }
 
     /// Asks each node that calls this one removed whether that is true. Never returns.
-    async fn watch_removal(&self, refused: &watch::Sender<Option<String>>) -> anyhow::Result<Infallible> {
+    async fn watch_removal(&self, refused: &watch::Sender<Option<String>>) -> anyhow::Result<!> {
         let (fence, mut removed_by) = (self.raft.fence(), self.raft.fence().removed_by());
         let request = JoinRequest {
             cluster: Some(self.cluster),

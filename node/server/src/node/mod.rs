@@ -194,7 +194,7 @@ impl Node {
         };
         // Until the cluster has admitted a node with an empty data directory, the node does not count as up.
         let is_admitted = (identity.cluster.is_some() || config.cluster.bootstrap) && !has_lost_log;
-        let shown = Some(identity.incarnation).filter(|_| is_admitted);
+        let shown = is_admitted.then_some(identity.incarnation);
         let dispatcher = Dispatcher::new(
             shown,
             work.clone(),

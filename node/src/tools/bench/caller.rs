@@ -10,8 +10,8 @@ use clinch_harness::load::{self, Failure, Http};
 use clinch_types::{ActorError, code, group};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::{StatusCode, Uri};
+use rand::RngExt as _;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
 
 use super::Args;
 use super::mix::Mix;
@@ -120,7 +120,7 @@ impl Target {
             Ok(Caller {
                 connections,
                 target: self.clone(),
-                rng: StdRng::from_os_rng(),
+                rng: rand::make_rng(),
                 headers: String::new(),
                 body: String::new(),
             })

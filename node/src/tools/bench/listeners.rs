@@ -7,7 +7,6 @@ use anyhow::{Context as _, anyhow, bail};
 use clinch_harness::load::Stream;
 use futures_util::{SinkExt as _, StreamExt as _, stream};
 use parking_lot::Mutex;
-use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -88,7 +87,7 @@ async fn subscribe(target: &Target, listen: &Listen, number: u16) -> anyhow::Res
         keys: &listen.keys,
         key: u64::from(number) % listen.keys.count,
         earlier: number.into(),
-        rng: &mut StdRng::from_os_rng(),
+        rng: &mut rand::make_rng::<StdRng>(),
     })?;
     let url = format!("ws://{}{path}", gateway.authority().context("no host")?);
     let mut request = ClientRequestBuilder::new(url.parse()?)

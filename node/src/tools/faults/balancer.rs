@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -27,7 +27,7 @@ impl Balancer {
     pub(super) fn new() -> Arc<Self> {
         Arc::new(Self {
             is_losing: false.into(),
-            rng: StdRng::from_os_rng().into(),
+            rng: rand::make_rng::<StdRng>().into(),
             answers: 0.into(),
             lost: 0.into(),
             requests: Mutex::default(),

@@ -26,8 +26,8 @@ use clinch::cli::extension::{
     Failure, Outcome, ResultExt as _, asked_to_end, print, raise_open_files, say, setting,
 };
 use clinch_harness::faults::disk;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
 use tokio::time::Instant;
 
 use self::kinds::Fault;
@@ -178,7 +178,7 @@ impl Plan {
             next,
             seed: args
                 .seed
-                .unwrap_or_else(|| StdRng::from_os_rng().random::<u32>().into()),
+                .unwrap_or_else(|| rand::make_rng::<StdRng>().random::<u32>().into()),
             faults,
             left_out,
         };

@@ -12,7 +12,7 @@ use clinch_harness::faults::Deck;
 use clinch_harness::page::Span;
 use http::Method;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
@@ -141,7 +140,7 @@ impl Report {
         self.totals.borrow_mut().bytes += bytes as u64;
     }
 
-    pub(super) async fn show_progress(&self) -> Infallible {
+    pub(super) async fn show_progress(&self) -> ! {
         let pause = Duration::from_millis(if self.progress.borrow().is_live() {
             200
         } else {

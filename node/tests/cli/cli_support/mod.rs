@@ -17,8 +17,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
 use clinch::cli::extension::PortReservation;
-use rand::Rng as _;
-use rand::SeedableRng as _;
+use rand::RngExt as _;
 use tokio::time::Instant;
 
 /// Timeout for everything: long enough for a debug build on a busy machine.
@@ -257,7 +256,7 @@ pub(crate) fn lives(pid: u32) -> bool {
 /// A base port for `count` nodes: the gateway ports from there on are free, and the QUIC ports 1,000 above, too. They stay
 /// reserved until this process ends, so that no other test takes them while a node is down.
 pub(crate) fn free_base(count: u16) -> u16 {
-    let mut rng = rand::rngs::StdRng::from_os_rng();
+    let mut rng = rand::make_rng::<rand::rngs::StdRng>();
     for _ in 0..1000 {
         let base = rng.random_range(12_000..30_000);
         let free = |port: u16| {

@@ -69,8 +69,8 @@ async fn made(cluster: &TestCluster, key: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_token_of_an_actor_is_one_at_every_gateway_and_outlives_owners_and_restarts() {
     let mut cluster = TestCluster::prepare(3, registry());
-    for index in 0..3 {
-        cluster.configs[index].tokens = vec![
+    for config in &mut cluster.configs {
+        config.tokens = vec![
             token("secret", "for-operators"),
             token("publishable", "for-browsers"),
         ];

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use clinch_storage::BatchBuilder;
 use clinch_storage::raft::{Entry, EntryPayload, LogId, log_id};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
 
 #[derive(Default)]

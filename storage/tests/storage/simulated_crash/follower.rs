@@ -13,7 +13,7 @@ use clinch_storage::{
 use futures_util::FutureExt as _;
 use openraft::storage::{RaftLogStorage as _, RaftSnapshotBuilder as _, RaftStateMachine as _};
 use openraft::{LogIdOptionExt as _, StorageHelper};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
 
 use super::cluster::Cluster;

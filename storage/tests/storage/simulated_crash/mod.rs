@@ -23,7 +23,7 @@ use clinch_storage::{DiskStore, Driver, GroupId, OpenError, SimDisk, SimFaults, 
 use openraft::storage::RaftLogStorage as _;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use self::follower::Follower;
 use crate::util::small_options;

@@ -85,7 +85,7 @@ pub(crate) async fn answer(
         Ok(reply) => reply,
     };
     per_actor::note_id(&parts.extensions, reply.meta.actor);
-    let response = Some(reply.output).filter(|_| message.wait);
+    let response = message.wait.then_some(reply.output);
     let response = response.filter(|output| !matches!(output[..], [] | [NULL] | [UNDEFINED]));
     tell(encode(
         encoding,

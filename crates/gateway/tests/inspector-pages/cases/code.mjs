@@ -24,7 +24,7 @@ export default {
 	},
 
 	"tsc finds nothing in the test of the manual"() {
-		run("tsc", "--allowJs --checkJs --strict --noEmit --skipLibCheck --target es2023 --module nodenext manual.mjs".split(" "), here);
+		run("tsc", "--allowJs --checkJs --strict --noEmit --skipLibCheck --target es2025 --module nodenext --types node manual.mjs".split(" "), here);
 	},
 
 	async "rates leave out a node that is missing or has restarted, and never jump"() {

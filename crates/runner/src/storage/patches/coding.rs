@@ -169,10 +169,12 @@ mod tests {
         for text in texts {
             let old = (0..4000).map(text).collect::<String>().into_bytes();
             let mut dictionary = Dictionary::with_room(old.len() / PAGE);
-            old.chunks_exact(PAGE)
+            old.as_chunks::<PAGE>()
+                .0
+                .iter()
                 .for_each(|page| drop(dictionary.push(page.to_vec())));
             for shift in [5, 40, 1001, 4090] {
-                for page in old[shift..].chunks_exact(PAGE).take(20) {
+                for page in old[shift..].as_chunks::<PAGE>().0.iter().take(20) {
                     let patch = dictionary.patch(page).unwrap();
                     assert_eq!(
                         apply(&patch, |number| Some(&dictionary.pages()[number])).unwrap(),

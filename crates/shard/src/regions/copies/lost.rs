@@ -180,7 +180,7 @@ impl LostQuery {
                 summary,
                 contents: None,
             };
-            return Ok(Some(actor).filter(|_| namespace == self.namespace));
+            return Ok((namespace == self.namespace).then_some(actor));
         }
         let record: ActorRecord = codec::decode(value).map_err(io::Error::other)?;
         if record.namespace != self.namespace {

@@ -6,7 +6,6 @@ mod address;
 mod batch;
 mod table;
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use clinch_types::find::Query;
@@ -107,7 +106,7 @@ pub(super) async fn run(
 
 impl Sink<'_> {
     /// Writes pages for as long as one connection lasts.
-    async fn connect(&mut self, address: &Address, name: (&str, &str)) -> Result<Infallible, Stop> {
+    async fn connect(&mut self, address: &Address, name: (&str, &str)) -> Result<!, Stop> {
         let client = address.connect().await?;
         let table = Table::locate(client, name, json!(self.query).to_string()).await?;
         self.has_connected = true;

@@ -68,7 +68,7 @@ pub(super) async fn fill(node: &NodeBackend, fill: Fill, rows: &[u8]) -> Answer<
 /// Makes the cluster quiet. Returns when this node knows that.
 pub(super) async fn finish(node: &NodeBackend, cut: Saved, with_tokens: bool) -> Answer<()> {
     known_state(node)?.check_same_cut(cut.id).map_err(later)?;
-    let saved = Some(cut.state).filter(|_| with_tokens);
+    let saved = with_tokens.then_some(cut.state);
     let command = Command::Restore(RestoreCommand::Finish { saved });
     node.control.propose(command, CHANGE_MAX).await.map_err(later)?;
     until(node, |state| state.restore_progress().is_none()).await;
@@ -106,7 +106,7 @@ pub(in crate::api) fn restore_seen(state: &ClusterState) -> Option<RestoreStatus
         RestoreStage::Quiet => SeenStage::Quiet,
         RestoreStage::Resumed(_) => SeenStage::Resumed,
     };
-    let at = Some(restore.at).filter(|_| restore.stage != RestoreStage::Waiting);
+    let at = (restore.stage != RestoreStage::Waiting).then_some(restore.at);
     Some(RestoreStatus {
         stage,
         at,

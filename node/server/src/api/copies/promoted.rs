@@ -240,13 +240,12 @@ impl FromStr for Place {
             let (walk, shard) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
             let layout = u128::from_str_radix(parts.next()?, 16).ok()?;
             let after = HEXLOWER.decode(parts.next()?.as_bytes()).ok()?;
-            Some(Self {
+            parts.next().is_none().then_some(Self {
                 walk,
                 shard: ShardId(shard),
                 after,
                 layout,
             })
-            .filter(|_| parts.next().is_none())
         };
         place().ok_or_else(|| invalid(format!("{text:?} is not a cursor of this request")))
     }

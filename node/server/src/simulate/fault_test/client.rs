@@ -9,7 +9,7 @@ use clinch_client::Cluster;
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio_util::sync::CancellationToken;
 
 use super::Step;

@@ -8,7 +8,7 @@ use clinch_storage::SimFaults;
 use clinch_types::{NodeId, ShardId};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::simulate::{LinkRule, Machine, PATIENCE, Simulation};
 

@@ -1,7 +1,6 @@
 //! The WebSocket of the import's runner. It is never opened again: without it, the import ends.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -164,7 +163,7 @@ impl Socket {
     async fn read(
         &self,
         source: &mut (impl futures_util::Stream<Item = Received> + Unpin),
-    ) -> anyhow::Result<Infallible> {
+    ) -> anyhow::Result<!> {
         loop {
             match receive(source).await? {
                 FromEngine::Commands(commands) => self.session(|session| {

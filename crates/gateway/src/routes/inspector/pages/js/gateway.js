@@ -65,7 +65,7 @@ export async function ask(path, options = {}) {
 		text = await response.text();
 	} catch (error) {
 		const isLate = error instanceof DOMException && error.name === "TimeoutError";
-		throw new Error(`The gateway was not reached: ${isLate ? "it did not answer in time" : messageOf(error)}`);
+		throw new Error(`The gateway was not reached: ${isLate ? "it did not answer in time" : messageOf(error)}`, { cause: error });
 	}
 	try {
 		value = JSON.parse(text);
