@@ -1,6 +1,6 @@
 // The actors of test.mjs. A line that begins with `at ` tells the test how far an actor has come.
 
-import { executionAsyncResource } from "node:async_hooks";
+import { AsyncLocalStorage } from "node:async_hooks";
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { existsSync } from "node:fs";
@@ -326,8 +326,16 @@ const probe = actor({
       await awaitKill(c);
     },
     watchAndSleep(c) {
-      const context = executionAsyncResource();
-      watchedGates.push(new WeakRef(Object.getOwnPropertySymbols(context).map((name) => context[name]?.gate).find(Boolean)));
+      // In `fetch`, the preload asks its async context for the gate.
+      const { getStore } = AsyncLocalStorage.prototype;
+      const stores = [];
+      AsyncLocalStorage.prototype.getStore = function () {
+        stores.push(getStore.call(this));
+        return stores.at(-1);
+      };
+      void fetch("data:,");
+      AsyncLocalStorage.prototype.getStore = getStore;
+      watchedGates.push(new WeakRef(stores.find((store) => store?.gate).gate));
       c.sleep();
     },
     keptGates() {
