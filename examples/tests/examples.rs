@@ -1,10 +1,9 @@
 //! Runs each example as a program and checks its output.
 
-use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
-use clinch_test_support::HttpRequest;
+use clinch_test_support::{HttpRequest, profile_folder};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::Command;
@@ -12,12 +11,9 @@ use tokio::time::timeout;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The program of an example. Cargo puts the examples next to the folder of this test.
+/// The program of an example.
 fn program(name: &str) -> Command {
-    let mut path: PathBuf = std::env::current_exe().expect("this test");
-    path.pop();
-    path.pop();
-    let mut command = Command::new(path.join("examples").join(name));
+    let mut command = Command::new(profile_folder().join("examples").join(name));
     command.kill_on_drop(true).stdin(Stdio::null());
     command
 }

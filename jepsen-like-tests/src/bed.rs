@@ -45,13 +45,7 @@ pub fn number(variable: &str, default: u64) -> u64 {
 
 /// The target folder of this test, and whether it is a release build.
 fn target() -> anyhow::Result<(PathBuf, bool)> {
-    let exe = std::env::current_exe().context("finding the running test")?;
-    // Tests are in `deps`, the program of this package is beside it.
-    let profile = exe
-        .ancestors()
-        .skip(1)
-        .find(|folder| !folder.ends_with("deps"))
-        .context("the test is not in a target folder")?;
+    let profile = clinch_test_support::profile_folder();
     let target = profile.parent().context("the test is not in a target folder")?;
     Ok((target.to_owned(), profile.ends_with("release")))
 }

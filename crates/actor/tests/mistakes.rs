@@ -3,6 +3,7 @@
 //! Each file in `mistakes` must fail to compile with the errors in the file beside it. `MISTAKES=write cargo test --test mistakes`
 //! writes these files anew. The files are compiled with the libraries that the test build has made.
 
+use std::cmp::Reverse;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -25,8 +26,7 @@ fn mistakes_are_explained_where_they_are_made() {
     folders.extend(cfg!(feature = "typescript").then_some("tests/mistakes_typescript"));
     let mut problems = String::new();
     for folder in folders {
-        let files = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
-        let mut sources: Vec<PathBuf> = files
+        let mut sources: Vec<PathBuf> = entries(Path::new(folder))
             .filter(|file| file.extension().is_some_and(|end| end == "rs"))
             .collect();
         assert!(!sources.is_empty(), "{folder}");
@@ -57,7 +57,8 @@ fn mistakes_are_explained_where_they_are_made() {
 /// The compiler, and the libraries that a user's program has.
 struct Compiler {
     root: PathBuf,
-    libraries: PathBuf,
+    /// The folders in which it looks for the libraries below them.
+    libraries: Vec<PathBuf>,
     /// The options that name the libraries.
     externs: [String; 2],
 }
@@ -65,7 +66,13 @@ struct Compiler {
 impl Compiler {
     /// Finds libraries that fit together. Other builds may have left some of the same name.
     fn new() -> Self {
-        let libraries = env::current_exe().unwrap().parent().unwrap().to_owned();
+        // Cargo builds each library and test in `build/PACKAGE/HASH/out`.
+        let test = env::current_exe().unwrap();
+        let build = test.ancestors().nth(4).unwrap();
+        let libraries: Vec<_> = (entries(build).flat_map(|package| entries(&package)))
+            .map(|unit| unit.join("out"))
+            .filter(|out| out.is_dir())
+            .collect();
         let root = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../..")
             .canonicalize()
@@ -100,7 +107,7 @@ impl Compiler {
                 }
             }
         }
-        panic!("no libraries in {} fit together: {last}", libraries.display());
+        panic!("no libraries in {} fit together: {last}", build.display());
     }
 
     /// Compiles a file, as cargo would. Returns the errors and warnings if it fails.
@@ -117,7 +124,11 @@ impl Compiler {
             "-o",
         ]);
         rustc.arg(Path::new(env!("CARGO_TARGET_TMPDIR")).join("mistake"));
-        rustc.arg(format!("-Ldependency={}", self.libraries.display()));
+        rustc.args(
+            self.libraries
+                .iter()
+                .map(|folder| format!("-Ldependency={}", folder.display())),
+        );
         rustc.args(self.externs.iter().flat_map(|library| ["--extern", library]));
         let output = rustc.output().unwrap();
         if output.status.success() {
@@ -127,18 +138,20 @@ impl Compiler {
     }
 }
 
-/// The libraries whose names begin like this, the newest first.
-fn newest(folder: &Path, name: &str) -> Vec<PathBuf> {
-    let files = fs::read_dir(folder).unwrap().map(|file| file.unwrap());
-    let mut found: Vec<_> = files
+fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path())
+}
+
+/// The metadata of the libraries whose names begin like this, the newest first.
+fn newest(folders: &[PathBuf], name: &str) -> Vec<PathBuf> {
+    let mut found: Vec<_> = (folders.iter().flat_map(|folder| entries(folder)))
         .filter(|file| {
-            let file = file.file_name().to_string_lossy().into_owned();
-            file.starts_with(name) && file.ends_with(".rlib")
+            let file = file.file_name().unwrap().to_string_lossy();
+            file.starts_with(name) && file.ends_with(".rmeta")
         })
-        .map(|file| (file.metadata().unwrap().modified().unwrap(), file.path()))
         .collect();
-    found.sort();
-    found.into_iter().rev().map(|(_, path)| path).collect()
+    found.sort_by_key(|file| Reverse(file.metadata().unwrap().modified().unwrap()));
+    found
 }
 
 /// The errors without what changes with each release of a library: line numbers in its code, the width that they need, and the number

@@ -25,9 +25,7 @@ fn tutorial_chat_survives_the_kill_of_one_node_and_of_all() {
         PAGE.contains(&format!("```rust,no_run\n{source}```")),
         "the page and the example differ"
     );
-    let example = std::env::current_exe()
-        .unwrap()
-        .with_file_name("../examples/tutorial");
+    let example = clinch_test_support::profile_folder().join("examples/tutorial");
     assert!(example.is_file(), "run `cargo build --example tutorial` first");
 
     let mut script = PRELUDE.to_owned();
