@@ -5,6 +5,8 @@ export async function buildActors({ actor, queue, load }) {
 	const holder = actor({
 		state: { padding: "", text: "" },
 		createConnState: (_, params) => ({ params }),
+		// Only a type with this hook has stored connections.
+		onDisconnect() {},
 		db: db({ onMigrate: (sql) => sql.execute("CREATE TABLE IF NOT EXISTS items (value)") }),
 		queues: { jobs: queue() },
 		actions: {
