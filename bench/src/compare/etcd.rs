@@ -40,7 +40,8 @@ impl Etcd {
     /// When `etcd`, `protoc` or the client's source is missing.
     pub(super) fn install(dir: &Path) -> anyhow::Result<Self> {
         let etcd = version("etcd").context("the program `etcd` is not installed (Debian: etcd-server)")?;
-        version("protoc").context("the program `protoc` is not installed (Debian: protobuf-compiler)")?;
+        version("protoc")
+            .context("the program `protoc` is not installed (Debian: protobuf-compiler, libprotobuf-dev)")?;
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("peers/etcd/Cargo.toml");
         ensure!(
             source.exists(),

@@ -76,6 +76,12 @@ pub(super) async fn measure(
     for mode in [Mode::Plain, Mode::Preload] {
         let folder = tempfile::Builder::new().prefix("clinch-bench-").tempdir_in(dir)?;
         let (_disks, cluster) = start(folder.path(), 3, asked).await?;
+        if mode == Mode::Plain {
+            let settings = serde_json::json!({ "allow_plain": true });
+            let gateway = cluster.http(NodeId(1))?;
+            let allowed = gateway.request(Method::PUT, "/pools/default", Some(&settings));
+            allowed.await.context("allowing plain runners")?;
+        }
         let urls = Vec::from_iter(cluster.gateways().into_values());
         results
             .samples
