@@ -9,7 +9,7 @@ use super::results::{Results, thousands};
 const LONGEST: f64 = 500.0;
 const RIGHT: f64 = 80.0;
 
-/// The durable writes that can be compared. A bar is its label, whose first word begins the `system` of its row, and the row's `what`.
+/// The writes that can be compared. A bar is its label, whose first word begins the `system` of its row, and the row's `what`.
 const GROUPS: [(&str, &[(&str, &str)]); 4] = [
     (
         "Three nodes, 10,000 Rust actors or keys",
@@ -38,10 +38,17 @@ const GROUPS: [(&str, &[(&str, &str)]); 4] = [
         ],
     ),
     (
-        "100 TypeScript actors with the preload, HTTP",
+        "100 TypeScript actors, HTTP (a plain runner answers before it saves)",
         &[
-            ("Clinch, three nodes", "increments, 100 actors, HTTP, preload"),
-            ("Rivet, one node", "increments, 100 actors, HTTP, preload"),
+            (
+                "Clinch, three nodes, plain",
+                "increments, 100 actors, HTTP, plain",
+            ),
+            (
+                "Clinch, three nodes, preload",
+                "increments, 100 actors, HTTP, preload",
+            ),
+            ("Rivet, one node, plain", "increments, 100 actors, HTTP, plain"),
         ],
     ),
 ];
@@ -71,7 +78,7 @@ fn groups(results: &Results, callers: u32) -> (&'static str, Vec<Group>) {
     if compared.is_empty() {
         ("Answered calls", vec![("All runs", all.collect())])
     } else {
-        ("Durable increments", compared)
+        ("Increments", compared)
     }
 }
 
@@ -152,11 +159,9 @@ mod tests {
 
     #[test]
     fn published_chart_is_that_of_the_published_results() {
-        let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("results");
-        let files = ["comparison.json", "one-node.json"].map(|name| folder.join(name));
-        let published = files.iter().filter(|file| file.exists());
-        let all = Vec::from_iter(published.map(|file| Results::read(file).unwrap()));
-        assert_eq!(svg(&all), include_str!("../../results/comparison.svg"));
+        let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("results/comparison.json");
+        let published = Results::read(&file).unwrap();
+        assert_eq!(svg(&[published]), include_str!("../../results/comparison.svg"));
     }
 
     #[test]

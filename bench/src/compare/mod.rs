@@ -295,13 +295,11 @@ async fn measure(asked: &Compare) -> anyhow::Result<Results> {
                 Err(error),
             ),
             Some(Ok(rivet)) => {
-                for mode in [Mode::Plain, Mode::Preload] {
-                    results.add(
-                        (Peer::Rivet.name(), mode.describe().0),
-                        callers,
-                        rivet.measure(asked, mode).await,
-                    );
-                }
+                results.add(
+                    (Peer::Rivet.name(), Mode::Plain.describe().0),
+                    callers,
+                    rivet.measure(asked).await,
+                );
                 runners::measure(&rivet, asked, &dir, &mut results).await?;
             }
         }

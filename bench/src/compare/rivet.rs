@@ -20,7 +20,7 @@ use crate::volume::Disk;
 pub(super) const ACTORS_MAX: u32 = 100;
 /// Timeout of the first call, which starts an actor.
 const FIRST_MAX: Duration = Duration::from_secs(10);
-/// Clinch's preload for RivetKit. It works with Rivet's engine, too.
+/// Clinch's preload for RivetKit.
 // A link to the preload of `crates/runner`: a packaged crate has no files outside its folder.
 const PRELOAD: &str = include_str!("durable.mjs");
 
@@ -73,11 +73,11 @@ impl Rivet {
         Ok(Self { engine, version, dir })
     }
 
-    /// Measures increments on Rivet's engine.
+    /// Measures increments on Rivet's engine, with a plain runner: the preload serves only Clinch's nodes.
     ///
     /// # Errors
     /// When the engine does not start.
-    pub(super) async fn measure(&self, asked: &Compare, mode: Mode) -> anyhow::Result<Vec<Sample>> {
+    pub(super) async fn measure(&self, asked: &Compare) -> anyhow::Result<Vec<Sample>> {
         let folder = tempfile::Builder::new().prefix("data-").tempdir_in(&self.dir)?;
         let (disk, [guard, api, metrics]) = (Disk::at(folder.path().join("data"), asked.volumes)?, ports()?);
         let _engine = self.engine(&disk.path, [guard, api, metrics])?;
@@ -85,7 +85,7 @@ impl Rivet {
             format!("Rivet {}", self.version),
             format!("http://127.0.0.1:{guard}"),
         );
-        self.increments(&system, &[url], mode, asked).await
+        self.increments(&system, &[url], Mode::Plain, asked).await
     }
 
     /// Connects one runner to the first of an engine's gateways, and calls its counters through all of them.
