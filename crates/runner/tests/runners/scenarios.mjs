@@ -34,6 +34,7 @@ import replacing from "./scenarios/replacing.mjs";
 import rivetApi from "./scenarios/rivet-api.mjs";
 import scoped from "./scenarios/scoped.mjs";
 import rustSdk from "./scenarios/rust-sdk.mjs";
+import storedWork from "./scenarios/stored-work.mjs";
 import tenants from "./scenarios/tenants.mjs";
 import trouble from "./scenarios/trouble.mjs";
 import up from "./scenarios/up.mjs";
@@ -149,7 +150,7 @@ async function runGroup(group, job) {
 // The longest first.
 const groups = [
 	copies, moves, engine, postgres, upgrades, ...imports(opt.all), kills, keys, guides, stops, replacing, up, parts, pools, starts, inspect, trouble, worker, oldServerless,
-	...asOnRivet, rustSdk, regions, ...patches, erasing, images, bank, dev, find, follow, scoped, tenants, rivetApi, orders, withRust, callers, creation, web, limits,
+	...asOnRivet, rustSdk, regions, ...patches, storedWork, erasing, images, bank, dev, find, follow, scoped, tenants, rivetApi, orders, withRust, callers, creation, web, limits,
 ];
 const score = new Score();
 if (opt.list) {
