@@ -170,8 +170,25 @@ const transactions = {
   postgres: (change) => sql.begin((tx) => tx`SET LOCAL application_name = 'open'`.then(change)),
 };
 
+/** Each takes a connection, changes the state, and then sends a text. The name is that of a query for the same pool. */
+const borrowers = {
+  async "pg pool"(change, text) {
+    const client = await pgPool.connect();
+    change();
+    await client.query(select(text)).finally(() => client.release());
+  },
+  postgres: (change, text) => sql.begin((tx) => (change(), tx`SELECT ${text}::text`)),
+  "redis pool": (change, text) => redisPool.execute((client) => (change(), client.set("key", text))),
+  async "mysql2 pool"(change, text) {
+    const connection = await mysqlPool.promise().getConnection();
+    change();
+    await fetch(`${process.env.RIVET_ENDPOINT}/outside/${text}`).finally(() => connection.release());
+  },
+};
+
 const driving = actor({
   state: { count: 0 },
+  db: db(),
   options: { stateSaveInterval: 60_000 },
   actions: {
     read: (c) => c.state.count,
@@ -185,6 +202,18 @@ const driving = actor({
     async transact(c, form) {
       const [key] = c.key;
       await transactions[form](() => void c.state.count++).catch(() => at(key, "error"));
+    },
+    async borrow(c, form) {
+      const [key] = c.key;
+      await borrowers[form](() => void c.state.count++, key).then(() => at(key, "done"), () => at(key, "error"));
+    },
+    holdTransaction: (c) => c.db.transaction(() => (at(c.key[0], "transaction"), untilAllowed(c.key[0]))),
+    async queryAfterReturn(c, text) {
+      for (const form of Object.keys(borrowers)) await borrowers[form](ignore, "returned");
+      at(c.key[0], "returned");
+      await untilAllowed(c.key[0]);
+      c.state.count++;
+      await queries["pg client"](text);
     },
     names: async () => [(await pgPool.query("SHOW application_name")).rows[0], (await sql`SHOW application_name`)[0]].map((row) => row.application_name),
     async write(c, port) {

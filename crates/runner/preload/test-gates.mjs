@@ -183,6 +183,39 @@ async function refusedCommitRollsBack(key) {
   assert.ok(!(await client.driving.getOrCreate([key]).names()).includes("open"));
 }
 
+/** Longer than a connection of a pool waits for a commit. */
+const PAST_BORROWER_MS = 6000;
+const POOLS = ["pg pool", "postgres", "redis pool", "mysql2 pool"];
+
+/** With 5 s for each actor in the queue of a pool, it would not end in time. */
+async function stalledActorsReturnConnections(key) {
+  const stalled = await Promise.all(POOLS.flatMap((form, pool) => Array.from({ length: 10 }, async (_, at) => ({ form, ...(await open("driving", `${key}-${pool}-${at}`)) }))));
+  let hasFetched = false;
+  for (const { id, key } of stalled) relay.on(`outside ${key}`, () => (hasFetched = true)).hold(id);
+  await Promise.all(stalled.map(({ handle, form, key }) => (void handle.borrow(form).catch(ignore), reaches("error", key))));
+  for (const form of POOLS) await client.driving.getOrCreate([key]).query(form, `${key} other ${form}`);
+  assert.ok(POOLS.every((form) => hasReceived(`${key} other ${form}`)));
+  for (const { id } of stalled) relay.release(id);
+  await delay(EARLY_MS);
+  assert.ok(!hasFetched && !stalled.some(({ key }) => hasReceived(key)));
+  assert.ok(!(await client.driving.getOrCreate([key]).names()).includes("open"));
+}
+
+async function otherWaitsHaveNoLimit(key) {
+  const [slow, busy] = await Promise.all([open("driving", `${key}-slow`), open("driving", `${key}-busy`)]);
+  const calls = [slow.handle.queryAfterReturn(slow.key), busy.handle.holdTransaction()];
+  await Promise.all([reaches("returned", slow.key), reaches("transaction", busy.key)]);
+  relay.hold(slow.id);
+  letProceed(slow.key);
+  calls.push(busy.handle.borrow("pg pool"));
+  await delay(PAST_BORROWER_MS);
+  assert.ok(!hasReceived(slow.key) && !hasReceived(busy.key));
+  relay.release(slow.id);
+  letProceed(busy.key);
+  await Promise.all(calls);
+  assert.ok(hasReceived(slow.key) && hasReceived(busy.key));
+}
+
 const testOne = (name, body) => test(name, () => body(name.replace(/\W+/g, "-")));
 
 async function main() {
@@ -195,6 +228,8 @@ async function main() {
   for (const [name, body] of Object.entries(input)) await testOne(`input: ${name}`, body);
   await Promise.all(Object.entries(drivers).map(([name, body]) => testOne(`drivers: ${name}`, body)));
   await testOne("drivers: a refused COMMIT leaves no transaction open", refusedCommitRollsBack);
+  await testOne("pools: actors whose commits stall return their connections", stalledActorsReturnConnections);
+  await testOne("pools: no limit after the return, or beside an SQL transaction", otherWaitsHaveNoLimit);
 }
 
 runTests("test-gate-actors.mjs", main);

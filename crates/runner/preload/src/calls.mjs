@@ -9,7 +9,9 @@ import { warn } from "./wrap.mjs";
 
 /** The header with that promise. */
 const NO_RERUN = "x-clinch-marked";
-const REFUSAL = "this runner refuses calls, because its node could run them twice. Its preload needs Clinch 0.1.3 or later: upgrade the nodes first";
+const REFUSAL =
+  "this runner refuses calls, because its node could run them twice. Its preload needs Clinch 0.1.3 or later: upgrade the nodes first. " +
+  "On Rivet's engine, run it without the preload";
 
 let hasWarned = false;
 

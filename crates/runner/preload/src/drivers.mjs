@@ -2,12 +2,13 @@
 //
 // A socket does not tell whose bytes it carries, but the call of a driver does.
 // Invariant: only that query waits or fails. No connection is blocked or closed, or left inside a transaction.
-// Not here: all other sockets (`sockets.mjs`).
+// Not here: all other sockets (`sockets.mjs`), and the limit for a connection that is taken from a pool (`pools.mjs`).
 
 import { AsyncResource } from "node:async_hooks";
 import Module from "node:module";
 import { noteChange } from "./attempts.mjs";
 import { admitted, handlers } from "./handler.mjs";
+import { noteBorrowed, noteReturned } from "./pools.mjs";
 import { beforeQuery } from "./senders.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Handler } from "./handler.mjs" */
@@ -18,6 +19,7 @@ import { wrap } from "./wrap.mjs";
 /** Marks the async context of a driver's work for a query that has passed. Its inner calls must not wait a second time. */
 export const PASSED = { isOpen: true };
 
+const BEGIN = /^\s*(BEGIN|START\s+TRANSACTION)\b/i;
 const ROLLBACK = /^\s*(ROLLBACK|ABORT)\b[^;]*;?\s*$/i;
 const COMMIT = /^\s*(COMMIT|END|PREPARE\s+TRANSACTION)\b/i;
 /** The commands of Redis that store nothing, and that keep a connection usable. Drivers send most of them by themselves. */
@@ -93,6 +95,23 @@ const inTurn = (kind) => (_, call, args) => {
   return isLate && callback ? undefined : result;
 };
 
+/**
+ * Notes who has the connections of a pool.
+ * @param {Native} Pool
+ * @param {string} borrow The method that lends one, to a callback or through a promise.
+ * @param {string} giveBack
+ */
+function watchPool(Pool, borrow, giveBack) {
+  wrap(Pool, borrow, (_, call, args) => {
+    const [handler, [callback]] = [handlers.getStore(), args];
+    if (!handler) return call();
+    if (!callback) return call().then((/** @type {object} */ connection) => noteBorrowed(handler, connection));
+    args[0] = (/** @type {Native[]} */ ...results) => (noteBorrowed(handler, results[1]), callback(...results));
+    return call();
+  });
+  wrap(Pool, giveBack, (_, call, [connection]) => (noteReturned(connection), call()));
+}
+
 /** @param {Native} Client */
 function wrapPg(Client) {
   wrap(Client, "query", (client, call, args) => {
@@ -112,9 +131,24 @@ function wrapPg(Client) {
 
 /** @param {Native} Pool */
 function wrapPgPool(Pool) {
+  watchPool(Pool, "connect", "_release");
   wrap(Pool, "connect query", inTurn("connection"));
   wrap(Pool, "end", inTurn("upkeep"));
   wrap(Pool, "_release", (_, call) => void admit(call, "upkeep"));
+}
+
+/**
+ * `postgres` hides its pool, so only the statements tell that a transaction has a connection.
+ * @param {Promise<unknown>} query
+ * @param {string} text
+ */
+function watchTransaction(query, text) {
+  const handler = handlers.getStore();
+  if (!handler) return;
+  const end = () => (handler.borrowed = Math.max(handler.borrowed - 1, 0));
+  // The query's own `then` would run it.
+  if (COMMIT.test(text) || (ROLLBACK.test(text) && !/\bTO\b/i.test(text))) Promise.prototype.then.call(query, end, end);
+  else if (BEGIN.test(text)) handler.borrowed++;
 }
 
 /** @param {Native} Query That of `postgres`. It calls its `handler` once, after `handle`. */
@@ -122,6 +156,7 @@ function wrapPostgres(Query) {
   wrap(Query, "handle", (query, call) => {
     const { executed, handler, strings } = query;
     const text = strings?.length === 1 ? strings[0] : "";
+    if (!executed) watchTransaction(query, text);
     // Of the driver's own queries, only a commit is the caller's.
     if (executed || !("debug" in handler || COMMIT.test(text))) return call();
     /** @param {unknown} error */
@@ -157,6 +192,7 @@ function wrapMysql(Connection) {
 
 /** @param {Native} Pool */
 function wrapMysqlPool(Pool) {
+  watchPool(Pool, "getConnection", "releaseConnection");
   // A query that waits must not keep a connection from others.
   wrap(Pool, "getConnection", inTurn("connection"));
   wrap(Pool, "end releaseConnection", inTurn("upkeep"));
@@ -176,7 +212,12 @@ function wrapRedis({ default: Client }) {
 
 /** @param {Native} module */
 function wrapRedisPool({ RedisClientPool }) {
-  wrap(RedisClientPool, "execute", (_, call, args) => (bindCallback(args), admit(call, "connection").result));
+  wrap(RedisClientPool, "execute", (_, call, args) => {
+    const [handler, [work]] = [handlers.getStore(), args];
+    if (handler) args[0] = (/** @type {object} */ client) => (async () => work(noteBorrowed(handler, client)))().finally(() => noteReturned(client));
+    bindCallback(args);
+    return admit(call, "connection").result;
+  });
 }
 
 /** The commands that have come to `ioredis`. It sends them again when it has connected, in the async context of its socket. */

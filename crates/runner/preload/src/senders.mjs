@@ -6,6 +6,7 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { noteChange } from "./attempts.mjs";
 import { handlers } from "./handler.mjs";
+import { limitBorrower } from "./pools.mjs";
 import { reportFailure } from "./reports.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Handler } from "./handler.mjs" */
@@ -82,7 +83,7 @@ function ownWait(handler, callsActor, bytes) {
   const span = gate.transactions.of(handler);
   const commit = span ? span.prepared : gate.transactions.includes(handler) || gate.mayPassTransaction(handler) ? undefined : gate.confirm(callsActor, bytes);
   const own = gate.ownTransactions.beforeOutput(handler);
-  return own ? Promise.all([commit, own]) : commit;
+  return limitBorrower(handler, gate, own ? Promise.all([commit, own]) : commit);
 }
 
 /** @param {Handler} handler */
@@ -90,7 +91,7 @@ function otherWait(handler) {
   const gate = handler.otherGate;
   // The next job in this context may have nothing to do with that actor.
   const release = () => void (handler.otherGate === gate && (handler.otherGate = undefined));
-  return gate?.confirmUnlessInTransaction()?.then(release) ?? release();
+  return (gate && limitBorrower(handler, gate, gate.confirmUnlessInTransaction()))?.then(release) ?? release();
 }
 
 /** @type {(gate: Gate, limit: typeof SOCKET_LIMIT) => Promise<void> | undefined} */

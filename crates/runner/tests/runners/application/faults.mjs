@@ -4,6 +4,8 @@ import { ORDER, actorOf } from "./load.mjs";
 
 /** With these in one turn of the event loop, `pg` and node-redis send one actor's command in the async context of another. */
 const CONTENDING = ["pg-transaction", "pg-transaction", "pg", "node-redis", "node-redis"];
+/** postgres.js takes a connection before its transaction waits for the commit, so these fill its pool twice. */
+const FILLING = Array(4).fill("postgres.js");
 /** Enough for pending jobs and the export of spans. */
 const SETTLE_MS = 2000;
 
@@ -39,7 +41,7 @@ async function pause({ fleet, load }) {
 
 async function duringSale(t, { isOfNode, isAlone, strike, repair }) {
 	const { cluster, services, fleet, load, random } = t;
-	const drivers = isAlone ? CONTENDING : [...CONTENDING, "postgres.js", "ioredis"];
+	const drivers = isAlone ? CONTENDING : [...CONTENDING, ...FILLING, "ioredis"];
 	const [sale, { runner, keys }] = [unique(), await chooseVictim(t, drivers.length)];
 	const resume = isAlone ? await pause(t) : undefined;
 	const publish = (what) => services.redis.publish("news", `${sale} ${what}`);

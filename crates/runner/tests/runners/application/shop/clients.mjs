@@ -48,7 +48,7 @@ export async function record(driver, text) {
 		await WRITERS[driver](text);
 	} catch (error) {
 		// The query of an actor that cannot commit fails, and leaves the client whole.
-		if (!/^The output of actor \w+ is dropped/.test(error.message)) report(driver)(error);
+		if (!/^(The output of actor \w+ is dropped|A query or request of actor \w+ is not sent)/.test(error.message)) report(driver)(error);
 		throw error;
 	}
 }
