@@ -143,8 +143,8 @@ export function line(check) {
 // ---- Running tests ----
 
 const results = { passed: 0, failed: 0 };
-/** RivetKit 2.3.11 reads a response to its end before it sends it, so an endless one fills its memory. It has no ray ids. */
-const isPossible = (/** @type {string} */ name) => VERSION !== "2.3.11" || !/stream|stalled reader|a callback/.test(name);
+/** RivetKit 2.3.11 reads a response to its end before it sends it, so an endless one fills its memory. It has no ray ids, and no spans of steps. */
+const isPossible = (/** @type {string} */ name) => VERSION !== "2.3.11" || !/stream|stalled reader|a callback|waits for a step/.test(name);
 /** @type {(name: string) => boolean} */
 export const isChosen = (name) => isPossible(name) && new RegExp(process.argv[2] ?? "").test(name);
 

@@ -39,8 +39,11 @@ export const overload = {
 
   async "calls are refused while 1,024 transactions wait"(key) {
     const { handle, id, conn, release } = await blocked(key, 2);
-    const refusal = await Promise.race(Array.from({ length: 1100 }, () => conn.order().catch((error) => error)));
-    assert.equal(refusal.code, "actor_overloaded");
+    // Deno begins all calls of a burst before the first asks for its transaction, so these must have begun.
+    let orders = 1;
+    for (let more = 1; more < 1024; more++) conn.order().catch(ignore);
+    await line((text) => text === `at order ${key}` && ++orders === 1024);
+    await assert.rejects(conn.order(), { code: "actor_overloaded" });
     assert.match(await (await post(id, "order")).text(), new RegExp(`actor ${id} has not started the call: .*1024 transactions wait`));
     await conn.dispose();
     await release();
