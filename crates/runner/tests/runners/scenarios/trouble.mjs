@@ -186,7 +186,9 @@ const scenarios = {
 		await until("no wait with a runner", async () => (await missing()) === 0);
 		await runner.process.end("SIGKILL");
 		await until("the waiting schedule in the metric", async () => (await missing()) > 0);
-		await until("the pool in the status", async () => (await clinch("status")).includes("store in pool default of namespace default"));
+		await until("the type in the status", async () => (await caller.with({ token: "admin" }).must("GET", "/cluster")).unserved.some(({ name }) => name === "store"));
+		// It names only three types, and those of earlier scenarios may wait, too.
+		assert.match(await clinch("status"), /have work and no runner \(\w+ in pool default of namespace default/, "the note");
 		await t.runner(1, { actors: "trouble", token: "runner" });
 		await until("the end of the wait", async () => (await missing()) === 0);
 	},
