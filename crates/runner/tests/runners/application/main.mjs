@@ -67,9 +67,10 @@ async function start() {
 /** It needs promises that neither plain runners nor the last release make. */
 async function startNaivePart() {
 	if (fleet.isPlain) return;
-	t.visitors = new Visitors({ fleet, providers, random: randomFor("visitors"), isLong: opt.all });
+	const visitors = new Visitors({ fleet, providers, random: randomFor("visitors"), isLong: opt.all });
+	await visitors.start(await startBalancer(cluster, process.env.REPOSITORY));
+	t.visitors = visitors;
 	t.naive = new NaiveInvariants(t);
-	await t.visitors.start(await startBalancer(cluster, process.env.REPOSITORY));
 }
 
 async function exit() {

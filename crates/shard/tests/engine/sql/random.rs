@@ -97,7 +97,12 @@ async fn compare_with(seed: u64, unpatches: bool) {
     plain.execute_batch(&SCHEMA.join(";")).unwrap();
     let ((mut engine, mut base), mut kinds) = (start(), BTreeSet::new());
     let mut has_patched = false;
-    for turn in 0..120 {
+    let mut has_tried_all = false;
+    for turn in 0..1000 {
+        // A few seeds need more turns.
+        if turn >= 120 && has_tried_all {
+            break;
+        }
         let statements: Vec<String> = (0..=below(&rng, 4)).map(|_| statement(&rng)).collect();
         let ends = [End::Error, End::Panic, End::Timeout, End::AfterCommit];
         let end = ends.get(below(&rng, 14) as usize).copied().unwrap_or(End::Well);
@@ -137,8 +142,9 @@ async fn compare_with(seed: u64, unpatches: bool) {
         }
         has_patched |= patches::count(&engine) > 0;
         kinds.insert(kind);
+        has_tried_all = has_patched && kinds.is_superset(&[0, 1, 2].into());
     }
-    assert!(has_patched && kinds.is_superset(&[0, 1, 2].into()));
+    assert!(has_tried_all, "seed {seed}");
     assert_same(&base, &plain).await;
 }
 
