@@ -231,6 +231,10 @@ pub struct FoundActor {
     error: Option<Error>,
 }
 
+// Its error has no cause that a panic could leave half changed.
+impl std::panic::UnwindSafe for FoundActor {}
+impl std::panic::RefUnwindSafe for FoundActor {}
+
 impl FoundActor {
     fn of(found: Found<Value>) -> Result<Self, Error> {
         check_readable(&found)?;
