@@ -16,7 +16,7 @@ use rusqlite::{Connection, ffi};
 use crate::file::File;
 use crate::foreign_keys::{Request, Seen};
 use crate::migrations::{COMPATIBLE, TABLE};
-use crate::versions::{Checked as _, set_authorizer};
+use crate::versions::{Checked as _, set_authorizer, set_progress_handler};
 use crate::{PAGE, VALUE_MAX};
 
 /// For the error of a statement that breaks a rule.
@@ -106,7 +106,7 @@ pub(crate) fn set_limits(sqlite: &mut Connection, file: &Arc<Mutex<File>>) -> ru
             .access()
             .is_ok_and(|access| access.outside.goes_on())
     };
-    sqlite.progress_handler(INSTRUCTIONS, Some(must_end)).checked()?;
+    set_progress_handler(sqlite, INSTRUCTIONS, must_end)?;
 
     let file = file.clone();
     let random = move || file.lock().access().map_or(0, |access| access.outside.random());

@@ -39,6 +39,15 @@ pub(crate) fn set_commit_hook(
     sqlite.commit_hook(Some(hook)).checked()
 }
 
+/// A statement is interrupted if the handler, which runs after so many instructions, returns true.
+pub(crate) fn set_progress_handler(
+    sqlite: &mut Connection,
+    instructions: i32,
+    handler: impl FnMut() -> bool + Send + 'static,
+) -> Result<()> {
+    sqlite.progress_handler(instructions, Some(handler)).checked()
+}
+
 /// A value as a parameter, with the same bytes even if it is a text that is not UTF-8.
 #[allow(
     dead_code,

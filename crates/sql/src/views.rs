@@ -20,7 +20,7 @@ use rusqlite::limits::Limit;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _, ToSql, params, params_from_iter};
 
-use crate::versions::{Checked as _, parameter, prepare_one, set_authorizer};
+use crate::versions::{Checked as _, parameter, prepare_one, set_authorizer, set_progress_handler};
 use crate::{Error, PAGE, VALUE_MAX, check_result, memory, rules, searches, values, vfs};
 
 /// Most bytes of the rows of a query. The rest of a reply is left for their encoding.
@@ -319,11 +319,11 @@ impl ViewFile {
     ) -> Result<Selection<Vec<Value>>, ActorError> {
         let failure = |error: rusqlite::Error| self.failure(error);
         let idle = self.readers.lock().pop();
-        let sqlite = idle
+        let mut sqlite = idle
             .map_or_else(|| open_reader(&self.path), Ok)
             .map_err(|error| shown(failure(error)))?;
         let result = memory::limited(|| -> Result<Selection<Vec<Value>>, Error> {
-            sqlite.progress_handler(1000, Some(must_end)).checked()?;
+            set_progress_handler(&mut sqlite, 1000, must_end)?;
             let (_moment, mut lacking) = (sqlite.unchecked_transaction()?, 0);
             for view in views {
                 lacking += unreadable(&sqlite, view).map_err(failure)?;
