@@ -138,6 +138,22 @@ export const faultActors = {
       await flow.step("note", async (c) => void ((c ?? flow).state.outcome = `${failure.attempts}, ${(c ?? flow).state.text.length}: ${failure.error.message}`));
     }),
   }),
+  floodedFlow: actor({
+    state: { count: 0 },
+    queues: { jobs: queue() },
+    actions: {
+      read: (c) => c.state.count,
+      flood(c) {
+        c.state.count++;
+        for (let count = 0; count < 65; count++) c.broadcast("text", "x".repeat(1 << 20));
+      },
+    },
+    run: workflow(async (flow) => {
+      const { body: key } = await flow.queue.next("job");
+      await flow.step("wait", async () => (console.log(`at step ${key}`), void (await delay(1500))));
+      await flow.step("end", async () => console.log(`at end ${key}`));
+    }),
+  }),
   mailbox: actor({
     queues: { jobs: queue() },
     actions: { send: () => "sent", take: async (c) => (await c.queue.next()).body },

@@ -132,6 +132,13 @@ export const faults = {
       assert.match(await handle.read(), /^2, 0: .*at most 16777216/);
     }));
   },
+  async "a workflow goes on by itself after too much output"(key) {
+    const { handle } = await open("floodedFlow", key);
+    const [atStep, atEnd] = ["step", "end"].map((place) => line((text) => text === `at ${place} ${key}`));
+    await Promise.all([atStep, handle.send("jobs", key)]);
+    await assert.rejects(handle.flood());
+    await atEnd;
+  },
   async "the log says why a migrated actor cannot start on older code"(key) {
     const { handle, id } = await open("migrated", key);
     const logged = line((said) => said.includes(id) && /version 2 .* is newer than supported version 1.*Deploy code that has this migration/.test(said));

@@ -69,6 +69,20 @@ const effects = {
     block();
   },
   overfill: (c) => (c.state.text = "x".repeat(16 << 20)),
+  spoil(c) {
+    const plain = {};
+    c.state.plain = plain;
+    plain.cannotBeEncoded = () => {};
+  },
+  flood(c) {
+    const text = "x".repeat(1 << 20);
+    c.state.count++;
+    for (let count = 0; count < 65; count++) c.broadcast("text", text);
+  },
+  async "change after the stop"(c) {
+    if (logOf(c).length === 1) await once(c.abortSignal, "abort");
+    c.state.count++;
+  },
   kv: (c) => c.kv.put("a", "b"),
   sql: (c) => c.db.execute("INSERT INTO items VALUES (1)"),
   transaction: (c) => c.db.transaction((tx) => tx.execute("INSERT INTO items VALUES (1)")),
@@ -103,7 +117,7 @@ async function work(c, job, fire) {
   const count = log.filter((one) => one.name === name).length;
   if (count > 1) console.log(`at retry ${c.key[0]}`);
   const fails = count <= failures;
-  if (fails || effect === "kill" || effect === "overfill") await effects[effect](c, job);
+  if (fails || ["kill", "overfill", "spoil", "flood", "change after the stop"].includes(effect)) await effects[effect](c, job);
   if (fails) throw new Error(`${name} has failed`);
 }
 
@@ -124,6 +138,7 @@ const worker = (more) => actor({
     untilNext: async (c) => (await c.cron.get("tick")).nextRunAt - logOf(c)[0].due,
     sql: (c, text) => c.db.execute(text),
     nap: (c) => c.sleep(),
+    flood: (c) => effects.flood(c),
     /** Stores a job as if so many of its attempts had failed. The next start runs it. */
     async inherit(c, isMessage, job, count) {
       const id = isMessage ? (await c.queue.send("jobs", job)).id : await c.schedule.after(600_000, "work", job);

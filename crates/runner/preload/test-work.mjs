@@ -92,6 +92,18 @@ const goesOn = (type, job, text) => async (key) => {
   await tidied(handle);
 };
 
+/** A call fails the actor beside a job. Nothing wakes the actor afterwards. */
+const outlivesFailure = (type) => async (key) => {
+  const { handle, id } = await open(type, key);
+  const job = { effect: "change after the stop" };
+  await (type === "planner" ? handle.plan(job) : handle.send("jobs", job));
+  await attempts(handle, 1);
+  await Promise.all([line((text) => text === `at retry ${key}`), assert.rejects(handle.flood())]);
+  await tidied(handle);
+  assert.equal(await handle.read(), 1);
+  assert.deepEqual(await sends(id), []);
+};
+
 /** The failure before the last retry keeps its job, and that of the last one lists it. */
 const runsOutOfRetries = (isMessage, retries) => async (key) => {
   const [kept, last] = await Promise.all([retries - 1, retries].map(async (count) => {
@@ -111,6 +123,11 @@ export const work = {
   "a schedule is listed after its 12th retry": runsOutOfRetries(false, 12),
   "a message is listed after its 6th retry": runsOutOfRetries(true, 6),
   ...Object.fromEntries(["planner", "looping", "careful"].map((type) => [`work that overfills the state is listed: ${type}`, goesOn(type, { effect: "overfill" }, /at most 16777216/)])),
+  ...Object.fromEntries(["planner", "looping", "careful"].flatMap((type) => [
+    [`work whose state cannot be encoded is listed: ${type}`, goesOn(type, { effect: "spoil" }, /not CBOR serializable/)],
+    [`work with too much output is listed: ${type}`, goesOn(type, { effect: "flood" }, /more than 64 MiB/)],
+    [`work beside too much output takes effect once: ${type}`, outlivesFailure(type)],
+  ])),
   ...Object.fromEntries(["looping", "careful"].map((type) => [
     `a message is listed after a branch that outlives the error: ${type}`, goesOn(type, { effect: "a branch that outlives the error", failures: 1 }, /attempt 1 had changed/),
   ])),

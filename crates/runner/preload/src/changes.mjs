@@ -6,14 +6,7 @@ import { GATE, HANDLER, gateOf } from "./ownership.mjs";
 import { noteUse } from "./senders.mjs";
 import { KV_WRITES, SCHEDULE_WRITES, features } from "./versions.mjs";
 import { wrap } from "./wrap.mjs";
-/** @import { Gate } from "./gate.mjs" */
 /** @import { Native, Wrapper } from "./wrap.mjs" */
-
-/**
- * RivetKit tries a last save until the end of the grace period, also if the database is closed or the state is refused.
- * @type {(gate: Gate, save: Promise<unknown>) => Promise<unknown>}
- */
-const unlessHopeless = (gate, save) => Promise.race([save, gate.execute("SELECT 1").then(() => (gate.hasRefusedState ? undefined : save), () => {})]);
 
 /** @param {Native} native */
 export function wrapChanges({ ActorContext, ConnHandle, Kv, Queue, Schedule }) {
@@ -34,7 +27,8 @@ export function wrapChanges({ ActorContext, ConnHandle, Kv, Queue, Schedule }) {
     const hasTransaction = () => gate.transactions.of(handlers.getStore());
     // A save cannot end before its own transaction does. Outputs wait for both.
     if (gate.database.isInTransaction) return ctx.requestSave({ immediate: false });
-    if (stopping.has(ctx)) return gate.failure ? unlessHopeless(gate, call()) : call().then(() => untilDisconnected(gate));
+    // After a failure, RivetKit would try its last save until the end of the grace period.
+    if (stopping.has(ctx)) return gate.failure ? undefined : call().then(() => untilDisconnected(gate));
     const save = gate.phase !== "starting" && call();
     if (hasTransaction()) await save;
     await Promise.all([save, hasTransaction() ? undefined : gate.confirm()]);

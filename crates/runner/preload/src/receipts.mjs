@@ -235,6 +235,8 @@ async function receive(handler, { names, timeoutMs, completable }, take) {
  * @returns {Promise<Native>}
  */
 async function takeUnspoilt(handler, take) {
+  // Each further message would run again after the next start.
+  if (handler.gate.failure) throw handler.gate.failure;
   const [{ gate }, result] = [handler, await take()];
   // Nothing can be committed beside a transaction.
   if (gate.tries.size === 0 || !result || gate.transactions.of(handler)) return result;

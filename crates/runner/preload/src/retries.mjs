@@ -77,18 +77,6 @@ function reportLaterChange(attempt, identity) {
   };
 }
 
-/** @param {Gate} gate Its state has become too large. The work that may have caused that would do it again after each start. */
-export async function keepRefusedWork(gate) {
-  let hasFailed = false;
-  for (const [receipt, worker] of [...gate.openWork]) {
-    if (!(await worker.attempt?.hasChanged())) continue;
-    await keepWork(worker, [receipt], gate.failure);
-    hasFailed = true;
-  }
-  // Only the next generation can hand it to the node.
-  if (hasFailed) await reschedule(gate, [[SQL.wakeAt, Date.now() + delayAfter(1)]]);
-}
-
 /**
  * Returns the delay until the retry of its messages, or 0 if they have none.
  * @param {Worker} handler
@@ -99,7 +87,7 @@ export async function keepWork(handler, receipts, thrown) {
   const { gate, attempt } = handler;
   const error = describe(thrown);
   const hasChanged = (await attempt?.hasChanged()) !== false;
-  if (thrown !== gate.failure || !gate.hasRefusedState) await gate.hold(() => {});
+  if (thrown !== gate.failure) await gate.hold(() => {});
   for (const receipt of receipts) gate.openWork.delete(receipt);
   const found = (await Promise.all(receipts.map((receipt) => find(gate, receipt)))).filter((one) => one !== undefined);
   const messages = found.filter(({ receipt }) => receipt.startsWith(MESSAGE)).length;
