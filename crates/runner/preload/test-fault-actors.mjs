@@ -12,6 +12,26 @@ async function fail(ms, text) {
   throw new Error(text);
 }
 
+/** Counts the firings of its schedules, beside the steps of its `run`. */
+const ticking = (more) => actor({
+  state: { ticks: 0, steps: 0 },
+  db: db(),
+  actions: {
+    read: (c) => c.state,
+    end: (c) => c.destroy(),
+    tick: (c, left) => c.schedule.after(20, "count", left),
+    async count(c, left) {
+      c.state.ticks++;
+      if (left > 1) await c.schedule.after(20, "count", left - 1);
+    },
+    async timeOut(c) {
+      for (const ms of [500, 1000, 1500]) await c.schedule.after(ms, "count", 1);
+      await c.db.transaction(() => delay(3000), { timeout: 2000 });
+    },
+  },
+  ...more,
+});
+
 /** Counts its users, and notes who has left. Its key says how. */
 const room = (options) => actor({
   options,
@@ -152,6 +172,35 @@ export const faultActors = {
       const { body: key } = await flow.queue.next("job");
       await flow.step("wait", async () => (console.log(`at step ${key}`), void (await delay(1500))));
       await flow.step("end", async () => console.log(`at end ${key}`));
+    }),
+  }),
+  busyFlow: ticking({
+    run: workflow((flow) => flow.loop("steps", async (lap) => Loop.continue(await lap.step("add", async (c) => void (c ?? lap).state.steps++)))),
+  }),
+  busyBooks: ticking({
+    async run(c) {
+      while (!c.aborted) {
+        await c.db.transaction(async () => void c.state.steps++, { experimental: { includeState: true } });
+        c.state.steps++;
+        await c.saveState({ immediate: true });
+      }
+    },
+  }),
+  branchingFlow: ticking({
+    run: workflow(async (flow) => {
+      const branch = (work) => ({ run: (scope) => scope.step("work", (c) => work(c ?? scope)) });
+      for (const kind of ["managed", "manual"]) {
+        await flow.join(kind, {
+          slow: branch((c) => (kind === "managed" ? c.db.transaction(() => delay(600)) : c.db.execute("BEGIN").then(() => delay(600)).then(() => c.db.execute("COMMIT"))).then(() => {})),
+          quick: branch((c) => delay(300).then(() => void c.state.steps++)),
+        });
+      }
+      await flow.step("end", async (c) => void (c ?? flow).state.ticks++);
+    }),
+  }),
+  slowFlow: ticking({
+    run: workflow(async (flow) => {
+      for (let step = 0; step < 10; step++) await flow.step(`add ${step}`, async (c) => void (await delay(200), (c ?? flow).state.steps++));
     }),
   }),
   mailbox: actor({

@@ -139,6 +139,27 @@ export const faults = {
     await assert.rejects(handle.flood());
     await atEnd;
   },
+  async "schedules fire beside the saves of a workflow, and of transactions with the state"(key) {
+    await Promise.all(["busyFlow", "busyBooks"].map(async (type) => {
+      const handle = client[type].getOrCreate([key]);
+      await handle.tick(30);
+      while ((await handle.read()).ticks < 30) await delay(100);
+      await handle.end().catch(ignore);
+    }));
+  },
+  async "a step is recorded after the transaction of another branch"(key) {
+    const { handle } = await open("branchingFlow", key);
+    while ((await handle.read()).ticks === 0) await delay(100);
+    assert.deepEqual(await handle.read(), { ticks: 1, steps: 2 });
+  },
+  async "schedules and steps run once beside a transaction that times out"(key) {
+    const { handle } = await open("slowFlow", key);
+    await handle.timeOut().catch(ignore);
+    const read = () => handle.read().catch(() => ({}));
+    for (let counts = {}; !(counts.ticks >= 3 && counts.steps >= 10); counts = await read()) await delay(100);
+    await delay(500);
+    assert.deepEqual(await handle.read(), { ticks: 3, steps: 10 });
+  },
   async "the log says why a migrated actor cannot start on older code"(key) {
     const { handle, id } = await open("migrated", key);
     const logged = line((said) => said.includes(id) && /version 2 .* is newer than supported version 1.*Deploy code that has this migration/.test(said));

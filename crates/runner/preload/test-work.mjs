@@ -190,6 +190,7 @@ export const work = {
     await handle.send("jobs", { name: "a", failures: 1 });
     await attempts(handle, 2);
     await handle.send("others", { name: "b" });
+    await attempts(handle, 3);
     await handle.send("others", { name: "c" });
     assert.equal(await names(handle, 4), "a a b c");
     await tidied(handle);

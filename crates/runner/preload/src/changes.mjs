@@ -37,22 +37,6 @@ export function wrapChanges({ ActorContext, ConnHandle, Kv, Queue, Schedule }) {
     if (ctx[HANDLER]?.what === "onSleep") ctx[HANDLER].hasLostLastSave = true;
     throw error;
   }));
-  // Without this, RivetKit can record a step of a workflow and leave out what the step changed.
-  wrap(ActorContext, "saveStateAndWorkflowBatch", (ctx, call) => {
-    const gate = gateOf(ctx);
-    gate.findChange();
-    if (gate.mayHaveUncountedChange || gate.saved < gate.changes) ctx.requestSave({ immediate: false });
-    const save = call();
-    gate.workflowSaves++;
-    return save.finally(() => gate.workflowSaves--);
-  });
-  // A `run` may call a workflow, which shows only at its first save.
-  wrap(ActorContext, "saveStateAndWorkflowBatch", (ctx, call) => {
-    const gate = gateOf(ctx);
-    if (!gate.quickSaves.isAllowed && !gate.quickSaves.ahead) return call();
-    gate.quickSaves.stop();
-    return gate.catchUp().then(call);
-  });
   // Only the state of a connection that hibernates is stored.
   wrap(ConnHandle, "setState", (conn, call) => {
     if (conn[GATE] && conn.isHibernatable()) conn[GATE].mustSave = true;

@@ -42,6 +42,7 @@ export const SQL = {
   // When a handle of the database's file is closed, RivetKit 3 sends the commits that it has deferred, and defers no more.
   /** @param {string} actorId */
   sendDeferred: (actorId) => `ATTACH '${actorId}' AS clinch_start; DETACH clinch_start`,
+  saveHistory: "INSERT INTO _rivet_wf_kv (key, value) VALUES (?, ?) ON CONFLICT (key) DO UPDATE SET value = excluded.value",
   saveState: "INSERT INTO _rivet_actor_state (id, state) VALUES (1, ?) ON CONFLICT (id) DO UPDATE SET state = excluded.state",
   // Kind 0 fires once. Deleting one that is not due in a second is a cancellation.
   keepSchedules: `

@@ -28,7 +28,7 @@ export const hasConnections = ({ connHibernation, connHibernationRemoved }) => c
 export class QuickSaves {
   /** @type {Buffer | undefined} The committed state, while RivetKit's copy is behind. */
   ahead;
-  /** Never for a workflow, which RivetKit itself saves. */
+  /** Never for a workflow, which RivetKit itself may save. */
   isAllowed = false;
   #isInPeriod = false;
   /** @type {(() => void) | undefined} The last request for a save in this period. */
@@ -48,7 +48,7 @@ export class QuickSaves {
   /**
    * @param {Native} ctx
    * @param {{ state?: Buffer }} save
-   * @param {boolean} isCommitted Whether a completion has brought the state along.
+   * @param {boolean} isCommitted Whether another commit has brought the state along.
    */
   async write(ctx, save, isCommitted) {
     const [{ gate }, { state }] = [this, save];
@@ -64,6 +64,17 @@ export class QuickSaves {
     // Before 2.3.19 an actor can live on after a stop without a last save.
     this.#isInPeriod = this.isAllowed && gate.phase === "running" && features.certainDestroy;
     if (this.#isInPeriod) watched.set(this, 0);
+  }
+
+  /**
+   * Commits other statements with the state. `write` must follow.
+   * @param {object[]} statements
+   * @param {Buffer | undefined} state
+   */
+  async writeWith(statements, state) {
+    const ofState = state ? [{ sql: SQL.saveState, params: [{ kind: "blob", blobValue: state }] }] : [];
+    await this.gate.database.native().executeBatch([...ofState, ...statements]);
+    this.ahead = state ?? this.ahead;
   }
 
   /**

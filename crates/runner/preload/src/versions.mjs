@@ -47,6 +47,8 @@ export const features = {
   certainDestroy: true,
   /** Before 2.3.19, a stop may hit a later generation than its own. */
   exactStops: true,
+  /** Since 3.0.0, an actor hangs for a minute if a schedule becomes due while RivetKit saves it. */
+  hangsInSaves: true,
   /**
    * RivetKit asks for a save one turn of the event loop after a change, and sets a flag until then.
    * As long as that flag has not been seen, every output waits for that turn.

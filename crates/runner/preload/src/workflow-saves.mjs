@@ -1,0 +1,67 @@
+// Commits the history of a workflow together with the state of its actor.
+//
+// Invariant: the saves of one workflow commit in their order, and a recorded step has all its changes.
+// RivetKit 3.0.0 hangs for a minute if a schedule becomes due during a save of its own, so there the gate makes this one too.
+
+import { Buffer } from "node:buffer";
+import { describe } from "./errors.mjs";
+import { SQL } from "./own-sql.mjs";
+import { gateOf } from "./ownership.mjs";
+import { features } from "./versions.mjs";
+import { wrap } from "./wrap.mjs";
+/** @import { Gate } from "./gate.mjs" */
+/** @import { Native } from "./wrap.mjs" */
+
+/** @typedef {{ key: Uint8Array, value: Uint8Array }} Write */
+
+const KEY_PREFIX = Buffer.of(6, 1);
+/** RivetKit refuses a longer value, and has the error for that. */
+const VALUE_MAX = 256 * 1024;
+const ATTEMPTS = 3;
+
+/** @type {WeakMap<Gate, Promise<unknown>>} */
+const lastSaves = new WeakMap();
+
+/** @type {(write: Write) => object} */
+const statementOf = ({ key, value }) => ({
+  sql: SQL.saveHistory,
+  params: [Buffer.concat([KEY_PREFIX, key]), Buffer.from(value)].map((blobValue) => ({ kind: "blob", blobValue })),
+});
+
+/** @type {(ctx: Native, call: () => Promise<void>) => Promise<void>} */
+async function saveThroughRivetKit(ctx, call) {
+  const gate = gateOf(ctx);
+  // It may be that of another branch, and no save is possible inside it.
+  if (gate.database.isInTransaction) await gate.database.runOwn(async () => {});
+  if (gate.quickSaves.isAllowed || gate.quickSaves.ahead) await (gate.quickSaves.stop(), gate.catchUp());
+  gate.findChange();
+  // Without this, RivetKit can record a step and leave out what the step changed.
+  if (gate.mayHaveUncountedChange || gate.saved < gate.changes) ctx.requestSave({ immediate: false });
+  gate.workflowSaves++;
+  await gate.database.run(call).finally(() => gate.workflowSaves--);
+}
+
+/** @type {(ctx: Native, call: () => Promise<void>, writes: Write[]) => Promise<void>} */
+async function save(ctx, call, writes) {
+  const gate = gateOf(ctx);
+  for (let attempt = 1; ; attempt++) {
+    try {
+      const isSaved = features.hangsInSaves && writes.every(({ value }) => value.length <= VALUE_MAX) && (await gate.saveWith(writes.map(statementOf)));
+      return isSaved ? undefined : await saveThroughRivetKit(ctx, call);
+    } catch (error) {
+      // It has waited for a transaction that has timed out. After an error the step would run again, and still have its changes.
+      if (attempt === ATTEMPTS || !describe(error).code.endsWith(".transaction_expired")) throw error;
+    }
+  }
+}
+
+/** @param {Native} native */
+export function wrapWorkflowSaves({ ActorContext }) {
+  wrap(ActorContext, "saveStateAndWorkflowBatch", (ctx, call, [writes]) => {
+    const gate = gateOf(ctx);
+    const begin = () => save(ctx, call, writes);
+    const saved = lastSaves.get(gate)?.then(begin, begin) ?? begin();
+    lastSaves.set(gate, saved);
+    return saved;
+  });
+}
