@@ -15,10 +15,12 @@ async function fail(ms, text) {
 /** Counts the firings of its schedules, beside the steps of its `run`. */
 const ticking = (more) => actor({
   state: { ticks: 0, steps: 0 },
+  queues: { jobs: queue() },
   db: db(),
   actions: {
     read: (c) => c.state,
     end: (c) => c.destroy(),
+    nap: (c) => c.sleep(),
     tick: (c, left) => c.schedule.after(20, "count", left),
     async count(c, left) {
       c.state.ticks++;
@@ -195,6 +197,13 @@ export const faultActors = {
           quick: branch((c) => delay(300).then(() => void c.state.steps++)),
         });
       }
+      await flow.step("end", async (c) => void (c ?? flow).state.ticks++);
+    }),
+  }),
+  stoppedFlow: ticking({
+    run: workflow(async (flow) => {
+      const { body: key } = await flow.queue.next("job");
+      await flow.step("add", async (c) => ((c ?? flow).state.steps++, console.log(`at step ${key}`), void (await delay(1500))));
       await flow.step("end", async (c) => void (c ?? flow).state.ticks++);
     }),
   }),

@@ -4,6 +4,7 @@
 // RivetKit 3.0.0 hangs for a minute if a schedule becomes due during a save of its own, so there the gate makes this one too.
 
 import { Buffer } from "node:buffer";
+import { setTimeout as delay } from "node:timers/promises";
 import { describe } from "./errors.mjs";
 import { SQL } from "./own-sql.mjs";
 import { gateOf } from "./ownership.mjs";
@@ -55,8 +56,15 @@ async function save(ctx, call, writes) {
   }
 }
 
+/** @param {Gate} gate RivetKit would close the database under a running step. Its change would be saved, but not its record. */
+async function untilStepsAreRecorded(gate) {
+  const isRunning = () => (gate.isWorkflow || lastSaves.has(gate)) && [...gate.handlers].some(({ what }) => what === "run");
+  while (isRunning() && !gate.failure && Date.now() < gate.lastSaveAt) await delay(5);
+}
+
 /** @param {Native} native */
 export function wrapWorkflowSaves({ ActorContext }) {
+  wrap(ActorContext, "waitForTrackedShutdownWork", (ctx, call) => untilStepsAreRecorded(gateOf(ctx)).then(call));
   wrap(ActorContext, "saveStateAndWorkflowBatch", (ctx, call, [writes]) => {
     const gate = gateOf(ctx);
     const begin = () => save(ctx, call, writes);
