@@ -15,11 +15,12 @@ async function fail(ms, text) {
 /** Counts the firings of its schedules, beside the steps of its `run`. */
 const ticking = (more) => actor({
   state: { ticks: 0, steps: 0 },
+  createVars: () => ({ isDone: false }),
   queues: { jobs: queue() },
   db: db(),
   actions: {
     read: (c) => c.state,
-    end: (c) => c.destroy(),
+    end: (c) => void (c.vars.isDone = true),
     nap: (c) => c.sleep(),
     tick: (c, left) => c.schedule.after(20, "count", left),
     async count(c, left) {
@@ -177,11 +178,14 @@ export const faultActors = {
     }),
   }),
   busyFlow: ticking({
-    run: workflow((flow) => flow.loop("steps", async (lap) => Loop.continue(await lap.step("add", async (c) => void (c ?? lap).state.steps++)))),
+    run: workflow((flow) => flow.loop("steps", async (lap) => {
+      const isDone = await lap.step("add", async (c) => ((c ?? lap).state.steps++, (c ?? lap).vars.isDone));
+      return isDone ? Loop.break(true) : Loop.continue(undefined);
+    })),
   }),
   busyBooks: ticking({
     async run(c) {
-      while (!c.aborted) {
+      while (!c.aborted && !c.vars.isDone) {
         await c.db.transaction(async () => void c.state.steps++, { experimental: { includeState: true } });
         c.state.steps++;
         await c.saveState({ immediate: true });

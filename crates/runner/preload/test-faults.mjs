@@ -144,7 +144,7 @@ export const faults = {
       const handle = client[type].getOrCreate([key]);
       await handle.tick(15);
       while ((await handle.read()).ticks < 15) await delay(100);
-      await handle.end().catch(ignore);
+      await handle.end();
     }));
   },
   async "a step is recorded after the transaction of another branch"(key) {
