@@ -142,8 +142,8 @@ export const faults = {
   async "schedules fire beside the saves of a workflow, and of transactions with the state"(key) {
     await Promise.all(["busyFlow", "busyBooks"].map(async (type) => {
       const handle = client[type].getOrCreate([key]);
-      await handle.tick(15);
-      while ((await handle.read()).ticks < 15) await delay(100);
+      await handle.tick(30);
+      while ((await handle.read()).ticks < 30) await delay(100);
       await handle.end();
     }));
   },
