@@ -81,6 +81,15 @@ async function tally(c) {
   if (c.key[0].endsWith("event")) c.broadcast("event");
 }
 
+const stoppedFlow = (options) => ticking({
+  options,
+  run: workflow(async (flow) => {
+    const { body: key } = await flow.queue.next("job");
+    await flow.step("add", async (c) => ((c ?? flow).state.steps++, console.log(`at step ${key}`), void (await delay(1500))));
+    await flow.step("end", async (c) => void (c ?? flow).state.ticks++);
+  }),
+});
+
 export const faultActors = {
   paying: actor({
     state: { count: 0 },
@@ -158,7 +167,7 @@ export const faultActors = {
         return "filled";
       };
       const { failure } = await flow.tryStep({ name: "fill", maxRetries: 1, run: fill });
-      await flow.step("note", async (c) => void ((c ?? flow).state.outcome = `${failure.attempts}, ${(c ?? flow).state.text.length}: ${failure.error.message}`));
+      await flow.step("note", async (c) => void ((c ?? flow).state.outcome = `${failure?.attempts}, ${(c ?? flow).state.text.length}: ${failure?.error.message}`));
     }),
   }),
   floodedFlow: actor({
@@ -204,13 +213,8 @@ export const faultActors = {
       await flow.step("end", async (c) => void (c ?? flow).state.ticks++);
     }),
   }),
-  stoppedFlow: ticking({
-    run: workflow(async (flow) => {
-      const { body: key } = await flow.queue.next("job");
-      await flow.step("add", async (c) => ((c ?? flow).state.steps++, console.log(`at step ${key}`), void (await delay(1500))));
-      await flow.step("end", async (c) => void (c ?? flow).state.ticks++);
-    }),
-  }),
+  stoppedFlow: stoppedFlow({}),
+  hastyFlow: stoppedFlow({ sleepGracePeriod: 5000 }),
   slowFlow: ticking({
     run: workflow(async (flow) => {
       for (let step = 0; step < 10; step++) await flow.step(`add ${step}`, async (c) => void (await delay(200), (c ?? flow).state.steps++));

@@ -153,11 +153,13 @@ export const faults = {
     assert.deepEqual(await handle.read(), { ticks: 1, steps: 2 });
   },
   async "a stop records the step that runs"(key) {
-    const { handle } = await open("stoppedFlow", key);
-    await Promise.all([line((text) => text === `at step ${key}`), handle.send("jobs", key)]);
-    await handle.nap();
-    while (!(await handle.read().catch(ignore))?.ticks) await delay(100);
-    assert.deepEqual(await handle.read(), { ticks: 1, steps: 1 });
+    await Promise.all(["stoppedFlow", "hastyFlow"].map(async (type) => {
+      const { handle } = await open(type, key);
+      await Promise.all([line((text) => text === `at step ${type} ${key}`), handle.send("jobs", `${type} ${key}`)]);
+      await handle.nap();
+      while (!(await handle.read().catch(ignore))?.ticks) await delay(100);
+      assert.deepEqual(await handle.read(), { ticks: 1, steps: 1 });
+    }));
   },
   async "schedules and steps run once beside a transaction that times out"(key) {
     const { handle } = await open("slowFlow", key);

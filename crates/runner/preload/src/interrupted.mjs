@@ -64,10 +64,10 @@ export const withInterruptions = ({ getWorkflowHistory, onMigrate, serializeStat
     if (row) stepErrors.set(gate, row[0]);
   },
   async serializeState(error, payload) {
-    const encoded = await serializeState(error, payload);
-    const failure = payload.reason === "save" && gateOf(payload.ctx).failure;
+    // Before the encoding, which may be long: RivetKit asks again at once.
+    const failure = payload?.reason === "save" && gateOf(payload.ctx).failure;
     if (failure) throw failure;
-    return encoded;
+    return await serializeState(error, payload);
   },
 });
 

@@ -11,7 +11,7 @@ import { gateOf } from "./ownership.mjs";
 import { features } from "./versions.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
-/** @import { Native } from "./wrap.mjs" */
+/** @import { Callback, Native } from "./wrap.mjs" */
 
 /** @typedef {{ key: Uint8Array, value: Uint8Array }} Write */
 
@@ -22,6 +22,8 @@ const ATTEMPTS = 3;
 
 /** @type {WeakMap<Gate, Promise<unknown>>} */
 const lastSaves = new WeakMap();
+/** @type {WeakSet<Gate>} Those whose workflow has handed a save to RivetKit. */
+const handedOver = new WeakSet();
 
 /** @type {(write: Write) => object} */
 const statementOf = ({ key, value }) => ({
@@ -36,11 +38,26 @@ async function saveThroughRivetKit(ctx, call) {
   if (gate.database.isInTransaction) await gate.database.runOwn(async () => {});
   if (gate.quickSaves.isAllowed || gate.quickSaves.ahead) await (gate.quickSaves.stop(), gate.catchUp());
   gate.findChange();
-  // Without this, RivetKit can record a step and leave out what the step changed.
-  if (gate.mayHaveUncountedChange || gate.saved < gate.changes) ctx.requestSave({ immediate: false });
+  const handOver = async () => {
+    // Without this, RivetKit can record a step and leave out what the step changed.
+    if (gate.mayHaveUncountedChange || gate.saved < gate.changes) ctx.requestSave({ immediate: false });
+    handedOver.add(gate);
+    await call().finally(() => handedOver.delete(gate));
+  };
   gate.workflowSaves++;
-  await gate.database.run(call).finally(() => gate.workflowSaves--);
+  await gate.database.run(handOver).finally(() => gate.workflowSaves--);
 }
+
+/**
+ * Another save may come first and use up that request. If its state is refused, the workflow's save must be refused too.
+ * @type {(callbacks: Native) => Record<string, Callback>}
+ */
+export const withWorkflowSaves = ({ serializeState }) => ({
+  serializeState: (error, payload) => serializeState(error, payload).catch((/** @type {unknown} */ thrown) => {
+    if (payload.reason === "save" && handedOver.has(gateOf(payload.ctx))) payload.ctx.requestSave({ immediate: false });
+    throw thrown;
+  }),
+});
 
 /** @type {(ctx: Native, call: () => Promise<void>, writes: Write[]) => Promise<void>} */
 async function save(ctx, call, writes) {
