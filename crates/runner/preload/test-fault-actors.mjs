@@ -81,6 +81,9 @@ async function tally(c) {
   if (c.key[0].endsWith("event")) c.broadcast("event");
 }
 
+/** The keys whose step has had its slow attempt. */
+const overdue = new Set();
+
 const stoppedFlow = (options) => ticking({
   options,
   run: workflow(async (flow) => {
@@ -215,6 +218,14 @@ export const faultActors = {
   }),
   stoppedFlow: stoppedFlow({}),
   hastyFlow: stoppedFlow({ sleepGracePeriod: 5000 }),
+  overdueFlow: ticking({
+    options: { sleepGracePeriod: 2000 },
+    run: workflow(async (flow) => {
+      const { body: key } = await flow.queue.next("job");
+      await flow.step("wait", async () => overdue.has(key) || (overdue.add(key), console.log(`at step ${key}`), await delay(25_000)));
+      await flow.step("end", async (c) => void (c ?? flow).state.ticks++);
+    }),
+  }),
   slowFlow: ticking({
     run: workflow(async (flow) => {
       for (let step = 0; step < 10; step++) await flow.step(`add ${step}`, async (c) => void (await delay(200), (c ?? flow).state.steps++));

@@ -161,6 +161,12 @@ export const faults = {
       assert.deepEqual(await handle.read(), { ticks: 1, steps: 1 });
     }));
   },
+  async "a workflow goes on after a step that outlasts a short grace period"(key) {
+    const { handle } = await open("overdueFlow", key);
+    await Promise.all([line((text) => text === `at step ${key}`), handle.send("jobs", key)]);
+    await handle.nap();
+    while (!(await handle.read().catch(ignore))?.ticks) await delay(100);
+  },
   async "schedules and steps run once beside a transaction that times out"(key) {
     const { handle } = await open("slowFlow", key);
     await handle.timeOut().catch(ignore);

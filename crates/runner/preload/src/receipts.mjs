@@ -156,9 +156,11 @@ export function withReceipts(gate, step) {
  * @param {number} graceMs
  */
 export async function untilSettled(gate, graceMs) {
-  gate.lastSaveAt = Date.now() + Math.max(SETTLE_MIN_MS, graceMs - LAST_SAVE_MS);
+  // Within the grace period: a later end of this hook would cancel the `run` of the next generation, if that waits for this one's.
+  gate.lastSaveAt = Date.now() + Math.max(graceMs / 2, graceMs - LAST_SAVE_MS);
+  const deadline = Math.max(Date.now() + SETTLE_MIN_MS, gate.lastSaveAt);
   const isBusy = () => gate.receiptSteps > 0 || [...gate.handlers].some((one) => one.receipts.length > 0 || one.messages?.size);
-  while (isBusy() && Date.now() < gate.lastSaveAt) await delay(5);
+  while (isBusy() && Date.now() < deadline) await delay(5);
 }
 
 /** @param {Gate} gate */
