@@ -198,6 +198,9 @@ async fn refusals_say_why() {
 #[tokio::test]
 async fn a_call_without_answer_ends_at_its_deadline_and_the_next_one_works() {
     let (one, mut two) = pair(TransportConfig::default());
+    // Connects first, which may take longer than the deadline.
+    let connected = one.transport.call(TWO, Class::Action, ECHO, bytes("q"), LONG);
+    connected.await.unwrap();
     let after = Duration::from_millis(50);
     let error = one
         .transport

@@ -117,7 +117,7 @@ async fn a_shard_is_split_under_load_without_a_failed_call_and_its_schedules_fir
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shard_with_more_data_than_the_limit_is_split_by_itself() {
-    let (shelves, bytes) = (48, 64 << 10);
+    let bytes = 64 << 10;
     let mut cluster = TestCluster::prepare(2, registry());
     cluster.tuning.cluster.split_above_mib = 1;
     cluster.tuning.cluster.load_average = Duration::from_secs(3);
@@ -128,18 +128,20 @@ async fn a_shard_with_more_data_than_the_limit_is_split_by_itself() {
         cluster.start_node(index).await;
     }
     cluster.ready().await;
-    // Each shard gets more than one MiB, and there are as many shards as nodes, so only their size can be a reason to split them.
+    // There are as many shards as nodes, so only their size can be a reason to split them. A count sees only what a checkpoint has
+    // stored, and only further writes cause another. So the data grow until the splits come.
     let handle = cluster.node(0).cluster();
-    for number in 0..shelves {
-        let shelf = handle.get::<Shelf>(number.to_string());
+    let shards = || cluster.node(1).status()["shards"].as_array().map_or(0, Vec::len);
+    let mut shelves = 0;
+    while shards() < 4 {
+        assert!(shelves < 400, "{shelves} shelves are in {} shards", shards());
+        let shelf = handle.get::<Shelf>(shelves.to_string());
         shelf.fill(bytes).await.unwrap();
+        shelves += 1;
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    eventually("both shards are split", || async {
-        let status = cluster.node(1).status();
-        status["split"].is_null()
-            && status["shards"]
-                .as_array()
-                .is_some_and(|shards| shards.len() >= 4)
+    eventually("the splits have ended", || async {
+        cluster.node(1).status()["split"].is_null()
     })
     .await;
     for number in 0..shelves {
