@@ -153,7 +153,15 @@ async fn pauses(rivet: &Rivet, cluster: &LocalCluster, urls: &[String]) -> anyho
                         Http::new(url, WAIT_MAX)?,
                         uri(&format!("kill-{actor}"), Op::Increment)?,
                     );
-                    match post(&mut http, &uri, body(Op::Increment)).await {
+                    let mut answer = post(&mut http, &uri, body(Op::Increment)).await;
+                    // The node may have passed it to the dead runner. The count shows that it has had no effect there.
+                    if answer
+                        .as_ref()
+                        .is_err_and(|no| no.kind == "guard.request_timeout")
+                    {
+                        answer = post(&mut http, &uri, body(Op::Increment)).await;
+                    }
+                    match answer {
                         Ok(count) if count == expected as i64 => Ok(began.elapsed().as_secs_f64() * 1000.0),
                         Ok(count) => Err(anyhow!(
                             "a TypeScript counter is {count} after {expected} increments"
