@@ -155,10 +155,9 @@ async fn pauses(rivet: &Rivet, cluster: &LocalCluster, urls: &[String]) -> anyho
                     );
                     let mut answer = post(&mut http, &uri, body(Op::Increment)).await;
                     // The node may have passed it to the dead runner. The count shows that it has had no effect there.
-                    if answer
-                        .as_ref()
-                        .is_err_and(|no| no.kind == "guard.request_timeout")
-                    {
+                    if answer.as_ref().is_err_and(|no| {
+                        no.kind == "guard.request_timeout" && no.text.contains("disconnected")
+                    }) {
                         answer = post(&mut http, &uri, body(Op::Increment)).await;
                     }
                     match answer {
