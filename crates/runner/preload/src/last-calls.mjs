@@ -30,6 +30,8 @@ const STOP_MS = 2000;
 const callers = new Map();
 /** @type {Set<string>} The types that an actor has called. No other is part of a circle, so it needs no hold to move. */
 const callees = new Set();
+/** @type {WeakMap<Gate, number>[]} When the workflow of an actor has last called an actor, and when an actor has last called it. */
+export const [callsBy, callsOf] = [new WeakMap(), new WeakMap()];
 /** @type {WeakMap<Gate, Map<string, number>>} By name, the HTTP calls that are admitted. Their actions do not get the headers. */
 const admitted = new WeakMap();
 /** @type {WeakMap<Gate, { lastCause: number, end: number }>} The holds of the actors that are about to move. */
@@ -61,6 +63,7 @@ export function passCause(headers, handler) {
   const { gate, isRunning, isLasting, kind, what, cause, began } = handler;
   const isAwaited = isRunning && (kind === "call" || kind === "schedule" || isAtMessage(handler));
   if (isAwaited) callers.set(typeOf(gate), (callers.get(typeOf(gate)) ?? new Set()).add(what));
+  if (isLasting && gate.isWorkflow) callsBy.set(gate, performance.now());
   // The hold waits for this work, so it must not hold back its calls.
   const latest = (isAwaited && isHeld(gate) && (hold ?? moving.get(gate))?.lastCause) || Infinity;
   headers.set(CAUSE, `${Math.min(latest, isRunning && !isLasting ? (cause ?? began) : Date.now())}`);
@@ -124,6 +127,7 @@ export function holdLateCalls(callbacks) {
     if (!payload?.request) return onBeforeConnect(error, payload);
     const [gate, { uri, headers }] = [gateOf(payload.ctx), payload.request];
     if (causeIn(headers)) callees.add(typeOf(gate));
+    if (causeIn(headers) && gate.isWorkflow) callsOf.set(gate, performance.now());
     const path = callers.size > 0 && /^\/action\/([^?]*)/.exec(uri)?.[1];
     const name = path && unescape(path);
     if (!name || !isCaller(gate, name)) return onBeforeConnect(error, payload);

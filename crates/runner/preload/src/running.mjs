@@ -1,25 +1,23 @@
-// Knows the work that a move or a shutdown waits for: actions from any caller, firings and the steps of workflows.
+// Knows the work that a move or a shutdown waits for: actions from any caller, firings, and the steps and rollbacks of workflows.
 //
 // Invariant: work counts until its result may leave, or until its own timeout. What a stop cuts off is reported as a failure.
 // Not here: requests and streams, which the node knows itself; messages, which have no timeout (`receipts.mjs`, `last-calls.mjs`).
 
 import { Buffer } from "node:buffer";
-import { setTimeout as delay } from "node:timers/promises";
-import { afterLastCalls, hasLastMessage, noteQuestion } from "./last-calls.mjs";
+import { hasLastMessage, noteQuestion } from "./last-calls.mjs";
+import { afterLastSteps, isOfWorkflow, noteMove } from "./last-steps.mjs";
 import { gateOf } from "./ownership.mjs";
 import { reportFailure } from "./reports.mjs";
 import { atEnd, wrap } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Callback, Native } from "./wrap.mjs" */
 
-/** @typedef {{ kind: string, what: string, began: number, timeoutMs: number }} Work */
+/** @typedef {{ gate: Gate, kind: string, what: string, began: number, timeoutMs: number }} Work */
 
 /** The request with which a node asks for the age of the oldest work, in ms. The body is empty if there is none. */
 const QUESTION = "/inspector/clinch-running";
-/** How long a shutdown also waits for work that begins after its signal, and the time between its looks. */
-const [LATER_WORK_MS, LOOK_MS] = [1000, 20];
-/** The age that is given for the last message before a move. It counts as earlier work for all of the node's wait. */
-const LAST_MESSAGE_MS = 10_000;
+/** What is added to the age of a step, and of the last message before a move. So they count as earlier work for all of the node's wait. */
+const EARLIER_MS = 10_000;
 /** The time between two searches for work that was cut off. */
 const SWEEP_MS = 250;
 
@@ -29,8 +27,9 @@ const running = new Map();
 const gracePeriods = new WeakMap();
 
 /** @type {(ctx: Native, kind: string, what: string, timeoutMs?: number) => () => void} Returns what ends the work. */
-function begin(ctx, kind, what, timeoutMs = Infinity) {
-  const [gate, work] = [gateOf(ctx), { kind, what, began: performance.now(), timeoutMs }];
+export function beginWork(ctx, kind, what, timeoutMs = Infinity) {
+  const gate = gateOf(ctx);
+  const work = { gate, kind, what, began: performance.now(), timeoutMs };
   const ofActor = running.get(gate) ?? { ctx, works: new Set() };
   running.set(gate, ofActor);
   ofActor.works.add(work);
@@ -38,7 +37,7 @@ function begin(ctx, kind, what, timeoutMs = Infinity) {
 }
 
 /** @type {(gate: Gate) => Work[]} */
-const workOf = (gate) => [...(running.get(gate)?.works ?? [])].filter(({ began, timeoutMs }) => performance.now() - began < timeoutMs);
+export const workOf = (gate) => [...(running.get(gate)?.works ?? [])].filter(({ began, timeoutMs }) => performance.now() - began < timeoutMs);
 
 /** RivetKit gives up an actor at the end of its grace period, and tells no hook of that. */
 function sweep() {
@@ -64,7 +63,7 @@ export function noteRunningWork(callbacks, graceMs, timeoutMs) {
   /** @type {(what: string, callback: Callback) => Callback} */
   const noted = (what, callback) => (error, payload) => {
     if (!payload?.ctx) return callback(error, payload);
-    const end = begin(payload.ctx, payload.scheduledFire ? "schedule" : "call", what, timeoutMs);
+    const end = beginWork(payload.ctx, payload.scheduledFire ? "schedule" : "call", what, timeoutMs);
     return atEnd(callback(error, payload), end);
   };
   for (const name of Object.keys(actions)) actions[name] = noted(name, actions[name]);
@@ -74,8 +73,9 @@ export function noteRunningWork(callbacks, graceMs, timeoutMs) {
     if (payload?.request?.uri !== QUESTION) return onRequest(error, payload);
     noteQuestion(payload);
     const gate = gateOf(payload.ctx);
-    const [oldest] = hasLastMessage(gate) ? [{ began: performance.now() - LAST_MESSAGE_MS }] : workOf(gate);
-    return { status: 200, body: Buffer.from(oldest ? `${Math.ceil(performance.now() - oldest.began)}` : "") };
+    noteMove(gate, payload.request);
+    const ages = hasLastMessage(gate) ? [EARLIER_MS] : workOf(gate).map((work) => performance.now() - work.began + (isOfWorkflow(work) ? EARLIER_MS : 0));
+    return { status: 200, body: Buffer.from(ages.length > 0 ? `${Math.ceil(ages.reduce((a, b) => Math.max(a, b)))}` : "") };
   };
   callbacks.onRequest &&= answer;
 }
@@ -85,14 +85,9 @@ export function wrapRunningWork({ ActorContext, CoreRegistry }) {
   setInterval(sweep, SWEEP_MS).unref();
   // Without tracing there is no span. The workflow itself ends a step at its timeout.
   wrap(ActorContext, "startWorkflowStepSpan", (ctx, call, [name]) => {
-    const [span, end] = [call(), begin(ctx, "background", name)];
+    const [span, end] = [call(), beginWork(ctx, "background", name)];
     return { ctx: () => span?.ctx() ?? ctx, finish: (/** @type {unknown[]} */ ...outcome) => (end(), span?.finish(...outcome)) };
   });
   // RivetKit 3 stops all its actors at once, and first closes their connections.
-  wrap(CoreRegistry, "shutdown", async (_, call) => {
-    const last = performance.now() + LATER_WORK_MS;
-    const isBusy = () => [...running.keys()].some((gate) => workOf(gate)[0]?.began <= last);
-    while (isBusy()) await delay(LOOK_MS);
-    return afterLastCalls(call, () => [...running.keys()].flatMap((gate) => workOf(gate).map((work) => ({ gate, ...work }))));
-  });
+  wrap(CoreRegistry, "shutdown", (_, call) => afterLastSteps(call, () => [...running.keys()].flatMap(workOf), workOf));
 }
