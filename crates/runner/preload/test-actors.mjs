@@ -19,6 +19,7 @@ import { loadActors } from "./test-load-actors.mjs";
 import { ruleActors } from "./test-rule-actors.mjs";
 import { speedActors } from "./test-speed-actors.mjs";
 import { workActors } from "./test-work-actors.mjs";
+import { workflowActors } from "./test-workflow-actors.mjs";
 
 const at = (c, place) => console.log(`at ${place} ${c.key[0]}`);
 const outside = (c) => fetch(`${process.env.RIVET_ENDPOINT}/outside/${c.key[0]}`);
@@ -635,6 +636,7 @@ setup({
     keeping,
     keepingSteps,
     ...workActors,
+    ...workflowActors,
     table,
     interpreter,
     probe,

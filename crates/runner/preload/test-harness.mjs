@@ -106,7 +106,7 @@ async function setUp() {
   fs.symlinkSync(path.resolve(RIVETKIT, `node_modules/rivetkit-${VERSION}`), path.join(folder, "node_modules/rivetkit"));
   for (const name of ["undici", "@opentelemetry", "@sentry"]) fs.symlinkSync(path.resolve(RIVETKIT, "node_modules", name), path.join(folder, "node_modules", name));
   fs.writeFileSync(path.join(folder, "package.json"), "{}");
-  for (const file of [actorsFile, "test-fault-actors.mjs", "test-load-actors.mjs", "test-speed-actors.mjs", "test-work-actors.mjs", "test-programs.mjs", "test-rule-actors.mjs"]) {
+  for (const file of [actorsFile, "test-fault-actors.mjs", "test-load-actors.mjs", "test-speed-actors.mjs", "test-work-actors.mjs", "test-workflow-actors.mjs", "test-programs.mjs", "test-rule-actors.mjs"]) {
     fs.copyFileSync(new URL(file, import.meta.url), path.join(folder, file));
   }
   const page = fs.readFileSync(path.join(REPOSITORY, "docs/reference/preload.md"), "utf8");
@@ -143,8 +143,8 @@ export function line(check) {
 // ---- Running tests ----
 
 const results = { passed: 0, failed: 0 };
-/** RivetKit 2.3.11 reads a response to its end before it sends it, so an endless one fills its memory. It has no ray ids, and no spans of steps. */
-const isPossible = (/** @type {string} */ name) => VERSION !== "2.3.11" || !/stream|stalled reader|a callback|waits for a step/.test(name);
+/** RivetKit 2.3.11 reads a response to its end before it sends it, so an endless one fills its memory. It has no ray ids. */
+const isPossible = (/** @type {string} */ name) => VERSION !== "2.3.11" || !/stream|stalled reader|a callback/.test(name);
 /** @type {(name: string) => boolean} */
 export const isChosen = (name) => isPossible(name) && new RegExp(process.argv[2] ?? "").test(name);
 

@@ -12,7 +12,7 @@ async function announceMove(handle) {
 }
 const reschedule = async (handle) => fetch(`http://127.0.0.1:${PORT}/actors/${await handle.resolve()}/reschedule?namespace=default`, { method: "POST", body: "{}" });
 /** The age of the oldest work, as a node asks for it. */
-const ageOf = async (id) => (await inspect(id, "clinch-running")).text();
+export const ageOf = async (id) => (await inspect(id, "clinch-running")).text();
 
 const counts = (cause, type = "working", end = letProceed) => async (key) => {
   const { handle, id } = await open(type, key);

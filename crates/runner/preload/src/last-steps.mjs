@@ -1,7 +1,7 @@
 // Says when a workflow must wait before its next step, because its actor is about to stop. A step that began then could be cut off, and run again.
 //
 // Invariant: a stop waits for the steps that run, so a workflow goes on as long as that work may await it.
-// Not here: how it waits, and what it does after the stop has begun (`workflow-stops.mjs`).
+// Not here: how it waits, and what it does after the stop has begun (`workflow-steps.mjs`).
 
 import { setTimeout as delay } from "node:timers/promises";
 import { afterLastCalls, callsBy, callsOf } from "./last-calls.mjs";
@@ -19,15 +19,15 @@ const QUESTION_MS = 2000;
 /** The actors of RivetKit 2 may serve for minutes after the shutdown has begun, if their pool says so. */
 const STOP_MS = 10_000;
 const LOOK_MS = 20;
-/** The name of the work of a rollback. Its replay must not be held. */
-export const ROLLBACK = "the rollback of run";
 
 /** @type {WeakMap<Gate, { first: number, last: number, finishes?: number }>} The times of a node's questions, and of the first that says that the actor finishes. */
 const moves = new WeakMap();
 /** @type {((gate: Gate) => boolean) | undefined} During a shutdown, whether a workflow goes on. */
 let goesOn;
+/** @type {NodeJS.Timeout | undefined} */
+let endTimer;
 
-/** @type {(work: Work) => boolean} Whether it is a step or the rollback of a workflow. */
+/** @type {(work: Work) => boolean} Whether it is a step, or the rollback of one. */
 export const isOfWorkflow = ({ kind }) => kind === "background";
 /** @type {(work: Work) => boolean} */
 const hasCalled = ({ gate, began }) => (callsBy.get(gate) ?? 0) >= began;
@@ -61,8 +61,7 @@ export function noteMove(gate, { headers }) {
 export function isStepHeld(gate, workOf) {
   const move = moves.get(gate);
   const isMoving = move && performance.now() - move.last < QUESTION_MS;
-  if ((!isMoving && !goesOn) || workOf(gate).some(({ what }) => what === ROLLBACK)) return false;
-  if (!isMoving) return !goesOn?.(gate);
+  if (!isMoving) return goesOn?.(gate) === false;
   if (workOf(gate).some(({ began }) => began < move.first)) return false;
   return !(move.finishes ? delaysLastCall(gate, move.finishes) : hasCallOfAge(gate, LONG_MS));
 }
@@ -97,8 +96,13 @@ export async function afterLastSteps(shutDown, allWork, workOf) {
   goesOn = (gate) => delaysLastCall(gate, finishes);
   return afterLastCalls(() => {
     goesOn = () => false;
-    const ended = shutDown();
-    void Promise.race([ended.catch(() => {}), delay(STOP_MS, undefined, { ref: false })]).then(() => (goesOn = undefined));
-    return ended;
+    // RivetKit's own shutdown may return before its actors have begun to stop.
+    endTimer = setTimeout(endHold, STOP_MS).unref();
+    return shutDown();
   }, allWork);
+}
+
+export function endHold() {
+  clearTimeout(endTimer);
+  goesOn = undefined;
 }

@@ -120,7 +120,6 @@ export const SQL = {
   advanceFiring: `UPDATE _rivet_schedule_events SET trigger_at = ?2 WHERE event_id = substr(?1, ${FIRING.length + 1}) AND trigger_at = ?3`,
   noteAdvance: "UPDATE _rivet_meta SET value = CAST(json_set(CAST(value AS TEXT), '$[0]', ?2, '$[1]', ?3) AS BLOB) WHERE key = ?1",
   deleteMessage: "DELETE FROM _rivet_queue WHERE id = CAST(? AS INTEGER)",
-  nameOfMessage: "SELECT name FROM _rivet_queue WHERE id = CAST(? AS INTEGER)",
   anyMessage: "SELECT 1 FROM _rivet_queue LIMIT 1",
   addSchedule: `INSERT OR IGNORE ${ADD_SCHEDULE} VALUES (?, ?, ?, unhex(?), 0, 0)`,
   wakeAt: `INSERT OR REPLACE ${ADD_SCHEDULE} VALUES ('${OWN_ACTION}', ?, '${OWN_ACTION}', x'80', 0, 0)`,

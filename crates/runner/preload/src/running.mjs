@@ -5,7 +5,7 @@
 
 import { Buffer } from "node:buffer";
 import { hasLastMessage, noteQuestion } from "./last-calls.mjs";
-import { afterLastSteps, isOfWorkflow, noteMove } from "./last-steps.mjs";
+import { afterLastSteps, endHold, isOfWorkflow, noteMove } from "./last-steps.mjs";
 import { gateOf } from "./ownership.mjs";
 import { reportFailure } from "./reports.mjs";
 import { atEnd, wrap } from "./wrap.mjs";
@@ -81,13 +81,10 @@ export function noteRunningWork(callbacks, graceMs, timeoutMs) {
 }
 
 /** @param {Native} native */
-export function wrapRunningWork({ ActorContext, CoreRegistry }) {
+export function wrapRunningWork({ CoreRegistry }) {
   setInterval(sweep, SWEEP_MS).unref();
-  // Without tracing there is no span. The workflow itself ends a step at its timeout.
-  wrap(ActorContext, "startWorkflowStepSpan", (ctx, call, [name]) => {
-    const [span, end] = [call(), beginWork(ctx, "background", name)];
-    return { ctx: () => span?.ctx() ?? ctx, finish: (/** @type {unknown[]} */ ...outcome) => (end(), span?.finish(...outcome)) };
-  });
   // RivetKit 3 stops all its actors at once, and first closes their connections.
   wrap(CoreRegistry, "shutdown", (_, call) => afterLastSteps(call, () => [...running.keys()].flatMap(workOf), workOf));
+  // A process may start another registry afterwards.
+  wrap(CoreRegistry, "serve", (_, call) => (endHold(), call()));
 }

@@ -1,15 +1,12 @@
-// Reports a workflow that fails, and lets a stop wait for its rollback. Keeps one whose history does not fit the code, as after a roll-back.
+// Reports a workflow that fails, and keeps one whose history does not fit the code, as after a roll-back.
 // RivetKit would compensate its steps and fail it.
 
 import { Buffer } from "node:buffer";
 import process from "node:process";
-import { ROLLBACK } from "./last-steps.mjs";
 import { dropFinishedInsides } from "./nesting.mjs";
 import { gateOf } from "./ownership.mjs";
 import { reportFailure } from "./reports.mjs";
-import { beginWork } from "./running.mjs";
 import { wrap } from "./wrap.mjs";
-/** @import { Gate } from "./gate.mjs" */
 /** @import { Callback, Native } from "./wrap.mjs" */
 
 /** The key under which a workflow stores its error: the tuple (3, 3). */
@@ -20,11 +17,6 @@ const DIVERGED = /HistoryDivergedError.message.{1,3}?((?:Entry|Expected|Missing)
 const RECORD_MAX = 8192;
 const RETRY_MIN_S = 5;
 const RETRY_MAX_S = 600;
-/** RivetKit leaves the running handler of a rollback behind when a stop begins, and gives it no timeout. This is that of an action. */
-const ROLLBACK_MS = 60_000;
-
-/** @type {WeakMap<Gate, () => void>} What ends the running work of a rollback. */
-const rollbacks = new WeakMap();
 
 /** @param {Native} native */
 export function wrapWorkflows({ ActorContext }) {
@@ -33,9 +25,8 @@ export function wrapWorkflows({ ActorContext }) {
     const cause = error && DIVERGED.exec(Buffer.from(error.value).toString())?.[1];
     if (!error) return call();
     const failure = { code: "workflow.failed", record: Buffer.from(error.value).toString("base64", 0, RECORD_MAX) };
-    if (cause) return keepRun(ctx, cause);
-    if (!rollbacks.has(gateOf(ctx))) rollbacks.set(gateOf(ctx), beginWork(ctx, "background", ROLLBACK, ROLLBACK_MS));
-    return call().then(() => reportFailure(ctx, { kind: "workflow", what: "run" }, failure));
+    if (!cause) return call().then(() => reportFailure(ctx, { kind: "workflow", what: "run" }, failure));
+    return keepRun(ctx, cause);
   });
 }
 
@@ -52,9 +43,6 @@ export function withCancelledRuns({ run, getWorkflowHistory }) {
         return await run(error, payload);
       } catch (thrown) {
         if (/** @type {Native} */ (thrown)?.cause?.name !== "EvictedError") throw thrown;
-      } finally {
-        rollbacks.get(gateOf(payload.ctx))?.();
-        rollbacks.delete(gateOf(payload.ctx));
       }
     },
   };

@@ -1,0 +1,58 @@
+// Mends two defects of RivetKit's workflows, by which a replay repeats work that is done.
+//
+// Invariant: a record counts as saved only in the form that a save has taken. RivetKit also counts what other branches have changed during that save,
+// and forgets the end of a step whose beginning a save has taken.
+// Invariant: a completed message leaves its queue. RivetKit leaves one there that an earlier generation has received.
+
+import { handlers } from "./handler.mjs";
+import { wrap } from "./wrap.mjs";
+/** @import { Native } from "./wrap.mjs" */
+
+/**
+ * Returns copies of the changed records. They count as saved, except the attempt of a step that runs.
+ * @param {Map<string, Native>} records
+ * @param {Native[]} taken Gets the records themselves.
+ */
+function takeChanged(records, taken) {
+  const copies = new Map();
+  for (const [key, record] of records) {
+    if (!record.dirty) continue;
+    copies.set(key, { ...record });
+    taken.push(record);
+    record.dirty = record.status === "running" && record.attempts > 0;
+  }
+  return copies;
+}
+
+/**
+ * @param {Native} context
+ * @param {() => Promise<void>} flush It reads the records before it returns, and marks them as saved at its end.
+ */
+async function flushCopy(context, flush) {
+  const { storage } = context;
+  /** @type {Native[]} */
+  const taken = [];
+  const copy = { ...storage, history: { entries: takeChanged(storage.history.entries, taken) }, entryMetadata: takeChanged(storage.entryMetadata, taken) };
+  const names = storage.nameRegistry.length;
+  context.storage = copy;
+  const flushed = flush();
+  context.storage = storage;
+  try {
+    await flushed;
+  } catch (error) {
+    for (const record of taken) record.dirty = true;
+    throw error;
+  }
+  const { flushedState, flushedOutput, flushedError } = copy;
+  Object.assign(storage, { flushedState, flushedOutput, flushedError, flushedNameCount: Math.max(storage.flushedNameCount, names) });
+}
+
+/** @param {Native} Context The class that runs the operations of workflows. */
+export function wrapRecords(Context) {
+  wrap(Context, "flushStorage flushStorageWithDeletions", flushCopy);
+  wrap(Context, "completeMessage", async (_, call, [{ complete, id, name }]) => {
+    await call();
+    // It comes from the history. If it is still there, its sender waits no more. No other message ever has its id.
+    if (!complete) await handlers.getStore()?.gate.ctx?.queue().completePersisted(BigInt(id), name);
+  });
+}
