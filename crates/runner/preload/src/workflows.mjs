@@ -3,7 +3,6 @@
 
 import { Buffer } from "node:buffer";
 import process from "node:process";
-import { dropFinishedInsides } from "./nesting.mjs";
 import { gateOf } from "./ownership.mjs";
 import { reportFailure } from "./reports.mjs";
 import { wrap } from "./wrap.mjs";
@@ -55,11 +54,6 @@ export function withCancelledRuns({ run, getWorkflowHistory }) {
  */
 async function keepRun(ctx, cause) {
   const gate = gateOf(ctx);
-  if (cause.startsWith("Entry") && (await dropFinishedInsides(gate))) {
-    await ctx.setRunWakeAt?.(Date.now());
-    // With this code it is no failure.
-    throw Object.assign(new Error("Its workflow is replayed without the records inside finished operations"), { __type: "RivetError", group: "actor", code: "aborted" });
-  }
   const seconds = Math.round(Math.min(Math.max(process.uptime() / 2, RETRY_MIN_S), RETRY_MAX_S));
   const message = `Its workflow waits for code that fits its history, and is tried again in ${seconds} s: ${cause}`;
   gate.report(message);
