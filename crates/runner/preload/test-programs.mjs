@@ -6,6 +6,12 @@ import { setTimeout as delay } from "node:timers/promises";
 /** @typedef {any} Context The `c` of an action. */
 /** @typedef {[kind: string, argument?: any, number?: number]} Step */
 
+/** @type {(seed: number) => (end: number) => number} Returns what draws the whole numbers below an end. */
+export function chanceOf(seed) {
+  let random = Math.imul(seed + 1, 0x9e3779b1);
+  return (end) => Math.floor(((random = (Math.imul(random, 1664525) + 1013904223) >>> 0) / 2 ** 32) * end);
+}
+
 const newItem = () => ({
   reply: { text: "" },
   list: [1, 2],
@@ -65,9 +71,7 @@ const TRANSACTIONS = [
  * @returns {Step[][]}
  */
 export function programOf(seed) {
-  let random = Math.imul(seed + 1, 0x9e3779b1);
-  /** @param {number} end */
-  const below = (end) => Math.floor(((random = (Math.imul(random, 1664525) + 1013904223) >>> 0) / 2 ** 32) * end);
+  const below = chanceOf(seed);
   /** @type {<T>(list: T[]) => T} */
   const pick = (list) => list[below(list.length)];
   /** @type {(make: () => Step[]) => Step[]} */

@@ -3,7 +3,8 @@
 import { existsSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
 import { actor, queue } from "rivetkit";
-import { workflow } from "rivetkit/workflow";
+import { Loop, workflow } from "rivetkit/workflow";
+import { chanceOf } from "./test-programs.mjs";
 
 /** A step or a rollback that ends when the test allows it. */
 const gated = (name) => async (c) => {
@@ -28,6 +29,36 @@ const logging = (run, options) => actor({
   },
 });
 const afterJob = (run, options) => logging((flow) => flow.queue.next("job").then(() => run(flow)), options);
+
+/** Makes a random workflow. Its steps log their paths, and each part checks what a replay gives it. */
+function randomRun(seed) {
+  const below = chanceOf(seed);
+  const check = (isRight, path) => isRight || Promise.reject(new Error(`wrong result of ${path}`));
+  const step = () => {
+    const [ms, hasResult, ephemeral] = [[0, 0, 30, 150][below(4)], below(2) === 0, below(6) === 0];
+    return async (flow, name, path) => {
+      const result = await flow.step({ name, ephemeral, run: (c) => noted(path)(c).then(() => delay(ms, hasResult ? path : undefined)) });
+      await check(!hasResult || result === path, path);
+    };
+  };
+  const sleep = (_, ms = [20, 150][below(2)]) => (flow, name) => flow.sleep(name, ms);
+  const branches = (depth, runs = [sequence(depth), sequence(depth)]) => (path) => runs.map((run, at) => ({ name: `${at}`, run: (branch) => run(branch, `${path}.${at}`) }));
+  const join = (depth, all = branches(depth)) => (flow, name, path) => flow.join(name, { ...all(path) });
+  const race = (depth, all = branches(depth)) => async (flow, name, path) => {
+    const { winner } = await flow.race(name, all(path));
+    await check((await flow.step(`${name} winner`, async () => winner)) === winner, path);
+  };
+  const loop = (depth, body = sequence(depth)) => (flow, name, path) =>
+    flow.loop({ name, state: 0, run: async (lap, count) => (count === 2 ? Loop.break(count) : body(lap, `${path}~${count}`).then(() => Loop.continue(count + 1))) });
+  function sequence(depth) {
+    const kinds = [[join, race, loop], [step, sleep, join, race, loop], [step, step, step, sleep]][depth];
+    const parts = Array.from({ length: 2 }, () => kinds[below(kinds.length)](depth + 1));
+    return async (flow, path) => {
+      for (const [at, part] of parts.entries()) await part(flow, `part ${at}`, `${path}/${at}`);
+    };
+  }
+  return sequence(0);
+}
 
 const HASTY = { sleepGracePeriod: 300 };
 
@@ -60,6 +91,7 @@ export const workflowActors = {
     await flow.join("all", { a: branch("a", 0), b: branch("b", 0), c: branch("c", 200) });
     await flow.step("end", noted("end"));
   }),
+  randomFlow: afterJob((flow) => randomRun(Number(flow.key[0]))(flow, "").then(() => flow.step("end", noted("end")))),
   stepping: afterJob(async (flow) => {
     for (const name of ["first", "second", "third"]) await flow.step(name, gated(name));
   }, HASTY),

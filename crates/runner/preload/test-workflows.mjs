@@ -72,6 +72,19 @@ export const workflowStops = {
   },
 };
 
+/** Its actor is stopped twice on the way. */
+export async function randomWorkflowRunsOnce(seed) {
+  const { handle } = await open("randomFlow", `${seed}`);
+  await handle.send("jobs", null);
+  let log = "";
+  for (let looks = 0; !log.endsWith("end"); looks++) {
+    await delay(300);
+    if (looks < 2) await handle.sleep().catch(ignore);
+    log = (await handle.read().catch(ignore)) ?? "";
+  }
+  assert.deepEqual(log.split(" "), [...new Set(log.split(" "))]);
+}
+
 /** The shutdown first waits for the step of `early`. Meanwhile the others begin their second steps. */
 export async function shutdownFinishesLaterSteps() {
   const runners = [await connectRunner(PRELOAD)];
