@@ -1,5 +1,6 @@
 // The actors of test-workflows.mjs. Each step counts itself before it waits, so one that a stop cuts off counts twice.
 
+import { once } from "node:events";
 import { existsSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
 import { actor, queue } from "rivetkit";
@@ -15,20 +16,24 @@ const gated = (name) => async (c) => {
 const noted = (name) => async (c) => void c.state.log.push(name);
 const fail = (flow) => flow.step({ name: "fail", maxRetries: 0, run: () => Promise.reject(new Error("planned")) });
 
-const logging = (run, options) => actor({
+const logging = (run, more) => actor({
   state: { log: [] },
-  options,
-  queues: { jobs: queue() },
+  queues: { jobs: queue(), others: queue() },
   run: workflow(run),
   actions: {
     read: (c) => c.state.log.join(" "),
     sleep: (c) => c.sleep(),
+    sendInStop(c) {
+      c.waitUntil(once(c.vars.stop, "abort").then(() => delay(100)).then(() => c.queue.send("jobs", null)));
+      c.sleep();
+    },
     async awaitStep(c, name) {
       while (!c.state.log.includes(name)) await delay(10);
     },
   },
+  ...more,
 });
-const afterJob = (run, options) => logging((flow) => flow.queue.next("job").then(() => run(flow)), options);
+const afterJob = (run, more) => logging((flow) => flow.queue.next("job").then(() => run(flow)), more);
 
 /** Makes a random workflow. Its steps log their paths, and each part checks what a replay gives it. */
 function randomRun(seed) {
@@ -60,7 +65,7 @@ function randomRun(seed) {
   return sequence(0);
 }
 
-const HASTY = { sleepGracePeriod: 300 };
+const HASTY = { options: { sleepGracePeriod: 300 } };
 
 export const workflowActors = {
   racing: afterJob(async (flow) => {
@@ -76,7 +81,7 @@ export const workflowActors = {
   limited: afterJob(async (flow) => {
     const work = async (branch) => {
       await branch.step("first", gated("first"));
-      await branch.step("second", async (c) => void c.state.log.push(c.abortSignal.aborted ? "late" : "second"));
+      await branch.step("second", (c) => (c.abortSignal.aborted ? noted("late") : gated("second"))(c));
     };
     await flow.race("race", [{ name: "work", run: work }, { name: "limit", run: (branch) => branch.sleep("hour", 3_600_000) }]);
   }),
@@ -95,11 +100,41 @@ export const workflowActors = {
   stepping: afterJob(async (flow) => {
     for (const name of ["first", "second", "third"]) await flow.step(name, gated(name));
   }, HASTY),
-  delegating: afterJob(async (flow) => {
+  hurrying: afterJob(async (flow) => {
     await flow.step("first", gated("first"));
-    await flow.step("second", (c) => gated("second")(c).then(() => c.client().replying.getOrCreate(c.key).send("jobs", null, { wait: true })).then(() => {}));
+    await flow.step({ name: "second", timeout: 4000, run: gated("second") });
     await flow.step("third", noted("third"));
   }, HASTY),
+  choosing: logging(async (flow) => {
+    await flow.step("first", gated("first"));
+    const receive = (name) => ({ name, run: (branch) => branch.queue.next("message", { names: [name] }).then(() => name) });
+    await flow.loop("laps", async (lap) => lap.step("note", noted((await lap.race("race", ["jobs", "others"].map(receive))).value)));
+  }),
+  sharing: logging(async (flow) => {
+    await flow.step("first", gated("first"));
+    const worker = { run: (branch) => branch.queue.next("job", { completable: true }).then((job) => branch.step("work", noted("work")).then(() => job.complete())) };
+    await flow.join("workers", { a: worker, b: worker });
+  }),
+  lapping: logging((flow) => flow.loop("laps", async (lap) => lap.step("note", noted((await lap.queue.next("job")).body)))),
+  dozing: afterJob((flow) => flow.step("first", gated("first")), { createVars: (c) => ({ stop: c.abortSignal }) }),
+  reminding: afterJob((flow) => flow.step("first", gated("first")), { onSleep: (c) => c.queue.send("jobs", null) }),
+  reserving: afterJob(async (flow) => {
+    const failsOnce = (c) => (c.state.log.includes("refused") ? noted("released")(c) : noted("refused")(c).then(() => Promise.reject(new Error("planned"))));
+    await flow.rollbackCheckpoint("checkpoint");
+    await flow.step({ name: "reserve", run: async () => {}, rollback: failsOnce });
+    await flow.step({ name: "pay", timeout: 100, run: (c) => noted("pay")(c).then(() => delay(1000)) });
+  }),
+  tolerating: afterJob(async (flow) => {
+    const { failure } = await flow.tryStep({ name: "pay", timeout: 100, run: (c) => noted("pay")(c).then(() => delay(1000)) });
+    await flow.sleep("pause", 300);
+    await flow.step("note", noted(failure.kind));
+  }),
+  mended: afterJob(async (flow) => {
+    await flow.rollbackCheckpoint("checkpoint");
+    await flow.step({ name: "reserve", run: async () => {}, rollback: noted("released") });
+    if (!existsSync(`${flow.key[0]}-mend`)) throw new Error("planned");
+    await flow.step("ship", noted("shipped"));
+  }),
   replying: logging((flow) => flow.loop("jobs", async (lap) => {
     const message = await lap.queue.next("job", { completable: true });
     await lap.step("work", gated("work"));

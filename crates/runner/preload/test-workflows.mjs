@@ -1,9 +1,10 @@
 // The cases of test.mjs about workflows that replay their history, or whose actors stop.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
 import { EARLY_MS, ignore, letProceed, open, reaches } from "./test-clients.mjs";
-import { PRELOAD, connectRunner, kill } from "./test-harness.mjs";
+import { PRELOAD, VERSION, connectRunner, kill, relay } from "./test-harness.mjs";
 import { ageOf } from "./test-running.mjs";
 
 /** Starts a workflow, and waits until it is at this step. */
@@ -20,12 +21,18 @@ async function logStaysAt({ handle }, log) {
   assert.equal(await handle.read(), log);
 }
 
+async function restartAndExpect(flow, log) {
+  await flow.handle.sleep();
+  await delay(1500);
+  await logStaysAt(flow, log);
+}
+
 /** Lets the running step end after the stop has begun. */
 const stopsDuring = (type, step, log) => async (key) => {
   const flow = await openAt(type, key, step);
   await flow.handle.sleep();
   await delay(1500);
-  flow.allow(step);
+  flow.allow(step, "second");
   await logStaysAt(flow, log);
 };
 
@@ -46,6 +53,57 @@ export const workflowStops = {
     await handle.send("jobs", null);
     while (!(await handle.read()).endsWith("end")) await delay(100);
     assert.equal((await handle.read()).split(" ").sort().join(""), "aaabbbcccend");
+  },
+
+  async "a workflow that a stop interrupts goes on without a call"(key) {
+    const flow = await openAt("limited", key);
+    await flow.handle.sleep();
+    await delay(1500);
+    await Promise.all([reaches("second", key), flow.allow("first", "second")]);
+  },
+
+  async "a message that comes during a sleep wakes its workflow, unless onSleep has sent it"(key) {
+    const [dozing, reminding] = await Promise.all([open("dozing", key), open("reminding", `${key}-own`)]);
+    const woken = reaches("first", reminding.key).then(() => assert.fail("onSleep has woken its actor"));
+    await Promise.race([woken, Promise.all([reaches("first", key), dozing.handle.sendInStop(), reminding.handle.sleep(), delay(2000)])]);
+    letProceed(`${key}-first`);
+  },
+
+  async "the loser of a race takes no message"(key) {
+    const flow = await open("choosing", key);
+    for (const name of ["others", "jobs", "jobs"]) await flow.handle.send(name, null);
+    letProceed(`${key}-first`);
+    await logStaysAt(flow, "first jobs jobs others");
+  },
+
+  async "two branches do not get the same message"(key) {
+    const flow = await open("sharing", key);
+    await flow.handle.send("jobs", null);
+    letProceed(`${key}-first`);
+    await logStaysAt(flow, "first work");
+  },
+
+  async "a step that has timed out does not run again"(key) {
+    const flow = await open("tolerating", key);
+    await flow.handle.send("jobs", null);
+    await logStaysAt(flow, "pay timeout");
+  },
+
+  async "a rollback that throws is repeated, and its run stays failed"(key) {
+    const flow = await open("reserving", key);
+    await flow.handle.send("jobs", null);
+    // That version has no alarm for `run`.
+    if (VERSION === "2.3.11") await logStaysAt(flow, "pay refused").then(() => flow.handle.sleep());
+    await logStaysAt(flow, "pay refused released");
+    await restartAndExpect(flow, "pay refused released");
+  },
+
+  async "mended code runs no step after a rollback"(key) {
+    const flow = await open("mended", key);
+    await flow.handle.send("jobs", null);
+    await logStaysAt(flow, "released");
+    letProceed(`${key}-mend`);
+    await restartAndExpect(flow, "released");
   },
 
   async "a move waits for a step, and the next begins only for a call that awaits it"(key) {
@@ -72,6 +130,23 @@ export const workflowStops = {
   },
 };
 
+/** Each prepares actors for the kill of their runner, and returns the check. */
+export const workflowKills = {
+  async "a workflow gets a message once, whichever commit was the last"(key) {
+    const flows = await Promise.all([1, 2, 3, 4].map(async (commits) => {
+      const flow = await open("lapping", `${key}-${commits}`);
+      relay.hold(flow.id);
+      flow.handle.send("jobs", "job").catch(ignore);
+      for (let left = commits; left >= 0; left--) {
+        await Promise.race([once(relay, `commit ${flow.id}`), delay(5 * EARLY_MS)]);
+        if (left > 0) (relay.release(flow.id), relay.hold(flow.id));
+      }
+      return flow;
+    }));
+    return () => Promise.all(flows.map((flow) => (relay.release(flow.id), logStaysAt(flow, "job"))));
+  },
+};
+
 /** Its actor is stopped twice on the way. */
 export async function randomWorkflowRunsOnce(seed) {
   const { handle } = await open("randomFlow", `${seed}`);
@@ -85,25 +160,20 @@ export async function randomWorkflowRunsOnce(seed) {
   assert.deepEqual(log.split(" "), [...new Set(log.split(" "))]);
 }
 
-/** The shutdown first waits for the step of `early`. Meanwhile the others begin their second steps. */
+/** The second steps begin while the shutdown waits for the first of `early`. That of `late` awaits something that the shutdown has stopped. */
 export async function shutdownFinishesLaterSteps() {
   const runners = [await connectRunner(PRELOAD)];
   try {
-    const flows = await Promise.all([["stepping", "early"], ["stepping", "later"], ["delegating", "parent"]].map(([type, key]) => openAt(type, key)));
-    const [[early, later, parent], child] = [flows, await open("replying", "parent")];
+    const [early, later, late] = await Promise.all([["stepping", "early"], ["stepping", "later"], ["hurrying", "late"]].map(([type, key]) => openAt(type, key)));
     runners[0].kill("SIGTERM");
-    await delay(1500);
-    await Promise.all([later, parent].map((flow) => (flow.allow("first"), reaches("second", flow.key))));
-    early.allow("first");
-    await logStaysAt(early, "first");
-    parent.allow("second", "work");
-    await logStaysAt(child, "work reply");
-    await logStaysAt(parent, "first second");
-    later.allow("second");
-    await runners[0].ended;
-    for (const flow of flows) flow.allow("second", "third");
+    await delay(1200);
     runners.push(await connectRunner(PRELOAD));
-    await Promise.all([...flows.map((flow) => logStaysAt(flow, "first second third")), logStaysAt(child, "work reply")]);
+    await Promise.all([later, late].map((flow) => (flow.allow("first"), reaches("second", flow.key))));
+    await Promise.all([reaches("second", "late"), early.allow("first", "second", "third"), logStaysAt(early, "first second third")]);
+    assert.ok(!runners[0].lines.includes("at second early"));
+    late.allow("second");
+    later.allow("second", "third");
+    await Promise.all([runners[0].ended, logStaysAt(later, "first second third"), logStaysAt(late, "first second second third")]);
   } finally {
     await Promise.all(runners.map(kill));
   }

@@ -29,7 +29,7 @@ const stepErrors = new WeakMap();
 const recent = new Map();
 
 /** @param {string} actorId The delay until its next start grows, because each start may fail. */
-function delayOfStart(actorId) {
+export function delayOfStart(actorId) {
   const last = recent.get(actorId);
   const count = (last?.count ?? 0) + 1;
   const ms = Math.min(delayAfter(count), DELAY_MAX_MS);

@@ -30,8 +30,6 @@ const STOP_MS = 2000;
 const callers = new Map();
 /** @type {Set<string>} The types that an actor has called. No other is part of a circle, so it needs no hold to move. */
 const callees = new Set();
-/** @type {WeakMap<Gate, number>[]} When the workflow of an actor has last called an actor, and when an actor has last called it. */
-export const [callsBy, callsOf] = [new WeakMap(), new WeakMap()];
 /** @type {WeakMap<Gate, Map<string, number>>} By name, the HTTP calls that are admitted. Their actions do not get the headers. */
 const admitted = new WeakMap();
 /** @type {WeakMap<Gate, { lastCause: number, end: number }>} The holds of the actors that are about to move. */
@@ -63,7 +61,6 @@ export function passCause(headers, handler) {
   const { gate, isRunning, isLasting, kind, what, cause, began } = handler;
   const isAwaited = isRunning && (kind === "call" || kind === "schedule" || isAtMessage(handler));
   if (isAwaited) callers.set(typeOf(gate), (callers.get(typeOf(gate)) ?? new Set()).add(what));
-  if (isLasting && gate.isWorkflow) callsBy.set(gate, performance.now());
   // The hold waits for this work, so it must not hold back its calls.
   const latest = (isAwaited && isHeld(gate) && (hold ?? moving.get(gate))?.lastCause) || Infinity;
   headers.set(CAUSE, `${Math.min(latest, isRunning && !isLasting ? (cause ?? began) : Date.now())}`);
@@ -127,7 +124,6 @@ export function holdLateCalls(callbacks) {
     if (!payload?.request) return onBeforeConnect(error, payload);
     const [gate, { uri, headers }] = [gateOf(payload.ctx), payload.request];
     if (causeIn(headers)) callees.add(typeOf(gate));
-    if (causeIn(headers) && gate.isWorkflow) callsOf.set(gate, performance.now());
     const path = callers.size > 0 && /^\/action\/([^?]*)/.exec(uri)?.[1];
     const name = path && unescape(path);
     if (!name || !isCaller(gate, name)) return onBeforeConnect(error, payload);
@@ -162,20 +158,19 @@ const hasRequest = (gate) => Boolean(gate.ctx) && isCaller(gate, "onRequest") &&
 
 /**
  * Holds back new work that calls actors, and waits for the end of the other.
- * @template T
- * @param {() => T} shutDown
+ * @param {() => Promise<boolean>} leave Tells the node that the actors must leave. Returns whether they go on serving until each is moved.
  * @param {() => { gate: Gate, what: string }[]} running The work that is not past its timeout.
  */
-export async function afterLastCalls(shutDown, running) {
-  if (callers.size === 0) return shutDown();
+export async function afterLastCalls(leave, running) {
+  if (callers.size === 0) return void (await leave());
   const start = performance.now();
   const isBusy = () => [...openGates.values()].flat().some((gate) => hasRequest(gate) || hasLastMessage(gate)) || running().some(({ gate, what }) => isCaller(gate, what));
-  const idle = (async () => {
+  const left = (async () => {
     do await delay(LOOK_MS);
     while (performance.now() < start + HOLD_MS && isBusy());
+    return leave();
   })();
-  hold = { lastCause: Date.now() + SLACK_MS, ended: idle.then(() => delay(NOTICE_MS)) };
-  await idle;
-  setTimeout(() => (hold = undefined), STOP_MS).unref();
-  return shutDown();
+  hold = { lastCause: Date.now() + SLACK_MS, ended: Promise.allSettled([left]).then(() => delay(NOTICE_MS)) };
+  if (await left) hold = undefined;
+  else setTimeout(() => (hold = undefined), STOP_MS).unref();
 }

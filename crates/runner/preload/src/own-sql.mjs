@@ -121,6 +121,9 @@ export const SQL = {
   noteAdvance: "UPDATE _rivet_meta SET value = CAST(json_set(CAST(value AS TEXT), '$[0]', ?2, '$[1]', ?3) AS BLOB) WHERE key = ?1",
   deleteMessage: "DELETE FROM _rivet_queue WHERE id = CAST(? AS INTEGER)",
   anyMessage: "SELECT 1 FROM _rivet_queue LIMIT 1",
+  // Both take lists in JSON. The first has names, where none stands for all, and the ids to leave out.
+  anyMessageIn: "SELECT 1 FROM _rivet_queue WHERE (?1 = '[]' OR name IN (SELECT value FROM json_each(?1))) AND id NOT IN (SELECT value FROM json_each(?2)) LIMIT 1",
+  findMessages: "SELECT CAST(id AS TEXT), name FROM _rivet_queue WHERE id IN (SELECT CAST(value AS INTEGER) FROM json_each(?))",
   addSchedule: `INSERT OR IGNORE ${ADD_SCHEDULE} VALUES (?, ?, ?, unhex(?), 0, 0)`,
   wakeAt: `INSERT OR REPLACE ${ADD_SCHEDULE} VALUES ('${OWN_ACTION}', ?, '${OWN_ACTION}', x'80', 0, 0)`,
   addDummySchedule: `INSERT OR IGNORE ${ADD_SCHEDULE} VALUES ('${POKE}', 253402300799000, '${OWN_ACTION}', x'80', 0, 0)`,

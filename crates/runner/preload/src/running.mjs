@@ -5,7 +5,7 @@
 
 import { Buffer } from "node:buffer";
 import { hasLastMessage, noteQuestion } from "./last-calls.mjs";
-import { afterLastSteps, endHold, isOfWorkflow, noteMove } from "./last-steps.mjs";
+import { QUESTION, afterLastSteps, forgetShutdown, isOfWorkflow, noteMove } from "./last-steps.mjs";
 import { gateOf } from "./ownership.mjs";
 import { reportFailure } from "./reports.mjs";
 import { atEnd, wrap } from "./wrap.mjs";
@@ -14,8 +14,6 @@ import { atEnd, wrap } from "./wrap.mjs";
 
 /** @typedef {{ gate: Gate, kind: string, what: string, began: number, timeoutMs: number }} Work */
 
-/** The request with which a node asks for the age of the oldest work, in ms. The body is empty if there is none. */
-const QUESTION = "/inspector/clinch-running";
 /** What is added to the age of a step, and of the last message before a move. So they count as earlier work for all of the node's wait. */
 const EARLIER_MS = 10_000;
 /** The time between two searches for work that was cut off. */
@@ -85,6 +83,5 @@ export function wrapRunningWork({ CoreRegistry }) {
   setInterval(sweep, SWEEP_MS).unref();
   // RivetKit 3 stops all its actors at once, and first closes their connections.
   wrap(CoreRegistry, "shutdown", (_, call) => afterLastSteps(call, () => [...running.keys()].flatMap(workOf), workOf));
-  // A process may start another registry afterwards.
-  wrap(CoreRegistry, "serve", (_, call) => (endHold(), call()));
+  wrap(CoreRegistry, "serve", (_, call) => (forgetShutdown(), call()));
 }

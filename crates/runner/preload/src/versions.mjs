@@ -49,6 +49,8 @@ export const features = {
   exactStops: true,
   /** Since 3.0.0, an actor hangs for a minute if a schedule becomes due while RivetKit saves it. */
   hangsInSaves: true,
+  /** Since 3.0.0, a shutdown stops all actors at once, at whatever pace their pool has. */
+  stopsItsActors: true,
   /**
    * RivetKit asks for a save one turn of the event loop after a change, and sets a flag until then.
    * As long as that flag has not been seen, every output waits for that turn.

@@ -2,6 +2,9 @@
 //
 // RivetKit does not export it, and a program may have it in a bundle. So only an inherited setter can reach it, when its first object is made.
 
+import { wrapFailures } from "./workflow-failures.mjs";
+import { wrapMessages } from "./workflow-messages.mjs";
+import { wrapRaces } from "./workflow-races.mjs";
 import { wrapRecords } from "./workflow-records.mjs";
 import { wrapSteps } from "./workflow-steps.mjs";
 /** @import { Native } from "./wrap.mjs" */
@@ -19,8 +22,7 @@ export function wrapWorkflowEngine() {
       if (!this.executeStep || !this.executeRace) return;
       // Its later objects do not come here.
       Reflect.defineProperty(this.constructor.prototype, FIELD, { configurable: true, writable: true });
-      wrapSteps(this.constructor);
-      wrapRecords(this.constructor);
+      for (const wrapPart of [wrapRecords, wrapMessages, wrapFailures, wrapRaces, wrapSteps]) wrapPart(this.constructor);
     },
   });
 }

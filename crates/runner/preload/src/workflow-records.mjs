@@ -4,18 +4,25 @@
 // - A record counts as saved only in the form that a save has taken. RivetKit also counts what other branches change during that save, and
 //   forgets the end of a step whose beginning a save has taken.
 // - Only an operation itself checks the records inside it. RivetKit takes those that a replay skips for steps that the code has lost.
-// - A completed message leaves its queue. RivetKit leaves one there that an earlier generation has received.
 
-import { handlers } from "./handler.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Native } from "./wrap.mjs" */
 
-/** @type {WeakMap<object, string>} For each context, the key of its last operation. The keys inside that one begin with it. */
-const lastKeys = new WeakMap();
+/**
+ * The key of an operation in the history. Those of the operations inside begin with it.
+ * @param {Native} context
+ * @param {string} name
+ */
+export function keyOf({ currentLocation, storage }, name) {
+  return [...currentLocation.map((/** @type {Native} */ part) => (typeof part === "number" ? storage.nameRegistry[part] : `~${part.iteration}`)), name].join("/");
+}
 
-/** @param {Native} context Its operation has ended. */
-function visitInside(context) {
-  const inside = `${lastKeys.get(context)}/`;
+/**
+ * @param {Native} context
+ * @param {string} name That of an operation that has ended.
+ */
+function visitInside(context, name) {
+  const inside = `${keyOf(context, name)}/`;
   for (const key of context.storage.history.entries.keys()) if (key.startsWith(inside)) context.visitedKeys.add(key);
 }
 
@@ -61,11 +68,5 @@ async function flushCopy(context, flush) {
 /** @param {Native} Context The class that runs the operations of workflows. */
 export function wrapRecords(Context) {
   wrap(Context, "flushStorage flushStorageWithDeletions", flushCopy);
-  wrap(Context, "markVisited", (context, call, [key]) => (lastKeys.set(context, key), call()));
-  wrap(Context, "executeJoin executeLoop executeRace executeRemoved", (context, call) => call().finally(() => visitInside(context)));
-  wrap(Context, "completeMessage", async (_, call, [{ complete, id, name }]) => {
-    await call();
-    // It comes from the history. If it is still there, its sender waits no more. No other message ever has its id.
-    if (!complete) await handlers.getStore()?.gate.ctx?.queue().completePersisted(BigInt(id), name);
-  });
+  wrap(Context, "executeJoin executeLoop executeRace executeRemoved", (context, call, [first]) => call().finally(() => visitInside(context, first.name ?? first)));
 }

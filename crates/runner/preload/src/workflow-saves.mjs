@@ -9,6 +9,7 @@ import { describe } from "./errors.mjs";
 import { SQL } from "./own-sql.mjs";
 import { gateOf } from "./ownership.mjs";
 import { features } from "./versions.mjs";
+import { wakeIfUnfinished } from "./workflow-wakes.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Callback, Native } from "./wrap.mjs" */
@@ -81,7 +82,13 @@ async function untilStepsAreRecorded(gate) {
 
 /** @param {Native} native */
 export function wrapWorkflowSaves({ ActorContext }) {
-  wrap(ActorContext, "waitForTrackedShutdownWork", (ctx, call) => untilStepsAreRecorded(gateOf(ctx)).then(call));
+  wrap(ActorContext, "waitForTrackedShutdownWork", async (ctx, call) => {
+    const gate = gateOf(ctx);
+    const wake = () => wakeIfUnfinished(gate).catch((error) => gate.ctx && gate.report(error));
+    const isWoken = await untilStepsAreRecorded(gate).then(wake);
+    // That work may send a message, or outlast the grace period.
+    return call().finally(() => isWoken || wake());
+  });
   wrap(ActorContext, "saveStateAndWorkflowBatch", (ctx, call, [writes]) => {
     const gate = gateOf(ctx);
     const begin = () => save(ctx, call, writes);

@@ -3,15 +3,19 @@
 // Invariant: none begins once the stop has begun. RivetKit does not check that inside a `race`.
 // Not here: when they wait for a stop that is coming (`last-steps.mjs`).
 
-import { setImmediate as nextTurn, setTimeout as delay } from "node:timers/promises";
+import { setTimeout as delay } from "node:timers/promises";
 import { handlers } from "./handler.mjs";
-import { isStepHeld } from "./last-steps.mjs";
+import { delayOfStart } from "./interrupted.mjs";
+import { isLeaving, isStepHeld } from "./last-steps.mjs";
 import { isAborted } from "./receipts.mjs";
 import { beginWork, workOf } from "./running.mjs";
+import { interrupted } from "./workflow-wakes.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Native } from "./wrap.mjs" */
 
-/** RivetKit gives the rollback of a step no timeout. A stop waits for it as long as for an action. */
+/** RivetKit's default timeout of a step. */
+const STEP_MS = 30_000;
+/** It gives the rollback of a step none. A stop waits for that as long as for an action. */
 const ROLLBACK_MS = 60_000;
 const LOOK_MS = 10;
 
@@ -19,60 +23,53 @@ const LOOK_MS = 10;
 const stops = new WeakMap();
 
 /** @param {Native} context The outermost one of a `run` comes first. Those in a race have another signal. */
-function stopOf({ driver, abortSignal }) {
+export function stopOf({ driver, abortSignal }) {
   if (!stops.has(driver)) stops.set(driver, abortSignal);
   return stops.get(driver) ?? abortSignal;
+}
+
+/** @param {Native} context */
+function checkStop(context) {
+  const [stop, gate] = [stopOf(context), handlers.getStore()?.gate];
+  if (stop.aborted && gate) interrupted.add(gate);
+  stop.throwIfAborted();
 }
 
 /**
  * @template T
  * @param {Native} context
  * @param {string} name
+ * @param {number} timeoutMs
  * @param {() => Promise<T>} body
- * @param {number} [timeoutMs] The workflow itself ends a step at its timeout.
  */
-async function asWork(context, name, body, timeoutMs) {
-  const [gate, stop] = [handlers.getStore()?.gate, stopOf(context)];
+async function asWork(context, name, timeoutMs, body) {
+  const [stop, gate] = [stopOf(context), handlers.getStore()?.gate];
   while (gate?.ctx && !stop.aborted && (isAborted(gate) || isStepHeld(gate, workOf))) await delay(LOOK_MS);
-  stop.throwIfAborted();
+  checkStop(context);
   if (!gate?.ctx) return body();
   const end = beginWork(gate.ctx, "background", name, timeoutMs);
-  try {
-    return await body();
-  } finally {
-    end();
-  }
+  return body().finally(() => (end(), stop.aborted && interrupted.add(gate)));
 }
 
-/**
- * A branch that the stop interrupts ends after all others. RivetKit would not record a later winner, and a rollback would end at the race.
- * @param {{ name: string, run: (context: Native) => Promise<unknown> }[]} branches
- * @param {AbortSignal} stop
- */
-function interruptedLast(branches, stop) {
-  /** @type {Promise<unknown>[]} */
-  const begun = [];
-  return branches.map(({ name, run }) => ({
-    name,
-    run(/** @type {Native} */ context) {
-      const result = run(context);
-      begun.push(result);
-      return result.catch(async (error) => {
-        if (stop.aborted) await Promise.allSettled(begun).then(() => nextTurn());
-        throw error;
-      });
-    },
-  }));
+/** @param {unknown} error That of a rollback. RivetKit goes on with it at the next start of `run`, but asks for none. */
+async function rollBackLater(error) {
+  const gate = handlers.getStore()?.gate;
+  await gate?.ctx?.setRunWakeAt?.(Date.now() + delayOfStart(gate.actorId)).catch(gate.report);
+  throw error;
 }
 
 /** @param {Native} Context The class that runs the operations. */
 export function wrapSteps(Context) {
-  wrap(Context, "checkEvicted", (context, call) => (stopOf(context).throwIfAborted(), call()));
-  wrap(Context, "executeStep", (context, call, [{ name }]) => asWork(context, name, call));
+  wrap(Context, "checkEvicted", (context, call) => (checkStop(context), call()));
+  wrap(Context, "sleepOrEvict", (context, call) => call().finally(() => checkStop(context)));
+  wrap(Context, "executeStep", (context, call, [{ name, timeout = STEP_MS }]) => asWork(context, name, timeout > 0 ? timeout : Infinity, call));
+  // A timeout would fail the workflow for a deploy. The step is cut off instead, and runs again.
+  wrap(Context, "executeWithTimeout", (_, call, [step]) => call().catch((/** @type {unknown} */ error) => (isLeaving ? step : Promise.reject(error))));
   wrap(Context, "registerRollbackAction", (context, call, args) => {
     const [{ name, rollback }] = args;
-    if (rollback) args[0] = { name, rollback: (/** @type {unknown[]} */ ...given) => asWork(context, name, () => rollback(...given), ROLLBACK_MS) };
+    /** @type {(...given: unknown[]) => Promise<unknown>} */
+    const undo = (...given) => asWork(context, name, ROLLBACK_MS, () => Promise.resolve(rollback(...given)).catch(rollBackLater));
+    if (rollback) args[0] = { name, rollback: undo };
     return call();
   });
-  wrap(Context, "executeRace", (context, call, args) => ((args[1] = interruptedLast(args[1], stopOf(context))), call()));
 }

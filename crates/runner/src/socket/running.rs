@@ -8,7 +8,7 @@ use std::time::Duration;
 use clinch_types::WallMs;
 use tokio::time::Instant;
 
-use crate::protocol::{Headers, Output, TunnelId};
+use crate::protocol::{Headers, Output, RequestHead, TunnelId};
 
 /// The preload answers with the age of the oldest work in ms, or with an empty body. It leaves out work that is past its timeout.
 pub(super) const PATH: &str = "/inspector/clinch-running";
@@ -17,6 +17,17 @@ pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
 /// The header of an actor's call with the time at which the first work of that chain of calls has begun.
 const CAUSE: &str = "x-clinch-cause";
+
+/// The header with the key of the runner that gets the request.
+const RUNNER: &str = "x-clinch-runner";
+
+/// RivetKit does not tell the preload the key of its runner, which it needs to drain it. So it asks the question itself, through a gateway.
+pub(super) fn name_runner(head: &mut RequestHead, key: &str) {
+    if head.path == PATH {
+        head.headers.retain(|(name, _)| name != RUNNER);
+        head.headers.push((RUNNER.to_owned(), key.to_owned()));
+    }
+}
 
 /// Whether an actor has made this request for work that had begun by this time.
 pub(super) fn is_caused_by(headers: &Headers, time: WallMs) -> bool {
