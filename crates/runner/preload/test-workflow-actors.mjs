@@ -124,6 +124,15 @@ export const workflowActors = {
     await flow.step({ name: "reserve", run: async () => {}, rollback: failsOnce });
     await flow.step({ name: "pay", timeout: 100, run: (c) => noted("pay")(c).then(() => delay(1000)) });
   }),
+  nesting: logging((flow) => flow.loop("jobs", async (lap) => {
+    const { body: isRefused } = await lap.queue.next("job");
+    const undoable = (context, name) => context.step({ name, run: async () => {}, rollback: noted(name) });
+    await lap.rollbackCheckpoint("checkpoint");
+    await lap.tryStep({ name: "optional", maxRetries: 0, run: () => Promise.reject(new Error("planned")) });
+    await lap.try("tolerated", (block) => block.join("pair", { a: { run: (branch) => undoable(branch, "tolerated") }, b: { run: fail } }));
+    await lap.race("race", [{ name: "a", run: (branch) => undoable(branch, "winner") }, { name: "b", run: (branch) => branch.sleep("hour", 3_600_000) }]);
+    await lap.join("pair", { a: { run: (branch) => undoable(branch, "sibling") }, b: { run: (branch) => undoable(branch, "own").then(() => isRefused && fail(branch)) } });
+  })),
   tolerating: afterJob(async (flow) => {
     const { failure } = await flow.tryStep({ name: "pay", timeout: 100, run: (c) => noted("pay")(c).then(() => delay(1000)) });
     await flow.sleep("pause", 300);

@@ -98,6 +98,13 @@ export const workflowStops = {
     await restartAndExpect(flow, "pay refused released");
   },
 
+  async "a rollback reaches the steps of branches and of the failed round, also behind a handled failure"(key) {
+    const flow = await open("nesting", key);
+    for (const isRefused of [false, true]) await flow.handle.send("jobs", isRefused);
+    await logStaysAt(flow, "own sibling winner tolerated");
+    await restartAndExpect(flow, "own sibling winner tolerated");
+  },
+
   async "mended code runs no step after a rollback"(key) {
     const flow = await open("mended", key);
     await flow.handle.send("jobs", null);

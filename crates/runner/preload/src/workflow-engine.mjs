@@ -6,6 +6,7 @@ import { wrapFailures } from "./workflow-failures.mjs";
 import { wrapMessages } from "./workflow-messages.mjs";
 import { wrapRaces } from "./workflow-races.mjs";
 import { wrapRecords } from "./workflow-records.mjs";
+import { wrapRollbacks } from "./workflow-rollbacks.mjs";
 import { wrapSteps } from "./workflow-steps.mjs";
 /** @import { Native } from "./wrap.mjs" */
 
@@ -22,7 +23,7 @@ export function wrapWorkflowEngine() {
       if (!this.executeStep || !this.executeRace) return;
       // Its later objects do not come here.
       Reflect.defineProperty(this.constructor.prototype, FIELD, { configurable: true, writable: true });
-      for (const wrapPart of [wrapRecords, wrapMessages, wrapFailures, wrapRaces, wrapSteps]) wrapPart(this.constructor);
+      for (const wrapPart of [wrapRecords, wrapMessages, wrapFailures, wrapRaces, wrapRollbacks, wrapSteps]) wrapPart(this.constructor);
     },
   });
 }
