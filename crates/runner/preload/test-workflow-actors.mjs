@@ -108,7 +108,8 @@ export const workflowActors = {
   choosing: logging(async (flow) => {
     await flow.step("first", gated("first"));
     const receive = (name) => ({ name, run: (branch) => branch.queue.next("message", { names: [name] }).then(() => name) });
-    await flow.loop("laps", async (lap) => lap.step("note", noted((await lap.race("race", ["jobs", "others"].map(receive))).value)));
+    const inner = { name: "inner", run: async (branch) => (await branch.race("race", [receive("others")])).value };
+    await flow.loop("laps", async (lap) => lap.step("note", noted((await lap.race("race", [receive("jobs"), inner])).value)));
   }),
   sharing: logging(async (flow) => {
     await flow.step("first", gated("first"));
@@ -134,9 +135,35 @@ export const workflowActors = {
     await lap.join("pair", { a: { run: (branch) => undoable(branch, "sibling") }, b: { run: (branch) => undoable(branch, "own").then(() => isRefused && fail(branch)) } });
   })),
   tolerating: afterJob(async (flow) => {
-    const { failure } = await flow.tryStep({ name: "pay", timeout: 100, run: (c) => noted("pay")(c).then(() => delay(1000)) });
+    const pay = { timeout: 100, run: (c) => noted("pay")(c).then(() => delay(1000)) };
+    const first = await flow.tryStep({ name: "first", ...pay });
+    const twice = await flow.tryStep({ name: "twice", ...pay, retryOnTimeout: true, maxRetries: 1 });
+    const refused = await flow.tryStep({ name: "refused", maxRetries: 0, run: () => Promise.reject(Object.assign(new Error("planned"), { code: "declined" })) });
     await flow.sleep("pause", 300);
-    await flow.step("note", noted(failure.kind));
+    await flow.step("note", noted(`${first.failure.kind} ${twice.failure.kind} ${refused.failure.error.metadata?.code}`));
+  }),
+  declining: afterJob(async (flow) => {
+    await flow.tryStep({ name: "pay", maxRetries: 0, run: (c) => noted("pay")(c).then(() => Promise.reject(new Error("planned"))) });
+    await flow.step("first", gated("first"));
+    await flow.step("end", noted("end"));
+  }),
+  daring: afterJob(async (flow) => {
+    await flow.join("pair", { a: { run: (branch) => branch.step({ name: "first", maxRetries: 0, run: gated("first") }) }, b: { run: (branch) => branch.step("quick", () => delay(50)) } });
+    await flow.step("end", noted("end"));
+  }),
+  changing: afterJob((flow) => flow.loop({
+    name: "laps",
+    state: { count: 0 },
+    async run(lap, state) {
+      await lap.step("note", noted(++state.count));
+      await lap.sleep("pause", 200);
+      return state.count < 3 ? Loop.continue(state) : Loop.break(0);
+    },
+  })),
+  cancelling: logging(async (flow) => {
+    const work = (branch) => branch.queue.next("job", { names: ["jobs"], completable: true }).then(() => branch.step("work", noted("work"))).then(() => branch.sleep("hour", 3_600_000));
+    const { winner } = await flow.race("race", [{ name: "work", run: work }, { name: "cancelled", run: (branch) => branch.queue.next("other", { names: ["others"] }).then(() => {}) }]);
+    await flow.step("note", noted(winner));
   }),
   mended: afterJob(async (flow) => {
     await flow.rollbackCheckpoint("checkpoint");

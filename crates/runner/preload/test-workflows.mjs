@@ -83,10 +83,24 @@ export const workflowStops = {
     await logStaysAt(flow, "first work");
   },
 
-  async "a step that has timed out does not run again"(key) {
+  async "a branch receives while another has an open message"(key) {
+    const flow = await open("cancelling", key);
+    await flow.handle.send("jobs", null);
+    await logStaysAt(flow, "work");
+    await flow.handle.send("others", null);
+    await logStaysAt(flow, "work cancelled");
+  },
+
+  async "a loop may change its state in place"(key) {
+    const flow = await open("changing", key);
+    await flow.handle.send("jobs", null);
+    await logStaysAt(flow, "1 2 3");
+  },
+
+  async "a replay gives the same failures, and repeats no step that has timed out"(key) {
     const flow = await open("tolerating", key);
     await flow.handle.send("jobs", null);
-    await logStaysAt(flow, "pay timeout");
+    await logStaysAt(flow, "pay pay pay timeout timeout declined");
   },
 
   async "a rollback that throws is repeated, and its run stays failed"(key) {
@@ -137,8 +151,21 @@ export const workflowStops = {
   },
 };
 
+const goesOnAfterKill = (type, log) => async (key) => {
+  const { handle, allow } = await openAt(type, key);
+  await delay(EARLY_MS);
+  await handle.read();
+  return async () => {
+    allow("first");
+    while (!(await handle.read()).endsWith("end")) await delay(100);
+    assert.match(await handle.read(), log);
+  };
+};
+
 /** Each prepares actors for the kill of their runner, and returns the check. */
 export const workflowKills = {
+  "a step that has failed for good does not run again": goesOnAfterKill("declining", /^pay (first )+end$/),
+  "a step without retries runs again in a join": goesOnAfterKill("daring", /^(first )+end$/),
   async "a workflow gets a message once, whichever commit was the last"(key) {
     const flows = await Promise.all([1, 2, 3, 4].map(async (commits) => {
       const flow = await open("lapping", `${key}-${commits}`);

@@ -14,10 +14,12 @@ class Branch {
   #hasEnded = false;
 
   /**
+   * @param {Native} context
    * @param {{ holder?: Branch }} turn
    * @param {Branch} [outer] The one in which its race is.
    */
-  constructor(turn, outer) {
+  constructor(context, turn, outer) {
+    this.context = context;
     this.turn = turn;
     this.outer = outer;
   }
@@ -32,6 +34,12 @@ class Branch {
     return !!holder && !holder.#hasEnded && !this.#isInside(holder);
   }
 
+  /** Throws if it has lost, or a branch around it. RivetKit does not tell an inner race of that. */
+  checkNotLost() {
+    if (this.context.isEvicted()) this.context.checkEvicted();
+    this.outer?.checkNotLost();
+  }
+
   endTurn() {
     if (this.turn.holder === this) this.turn.holder = undefined;
   }
@@ -40,9 +48,11 @@ class Branch {
   async end(result) {
     const output = await result.catch((error) => ((this.#hasEnded = true), Promise.reject(error)));
     while (this.mustWait) await delay(1);
+    // If it still has the turn, its output may be a message, which the outer branch now has.
+    const next = this.turn.holder === this ? this.outer : this.turn.holder;
     this.turn.holder = this;
-    // By then RivetKit has noted the winner. The output may be a message, which the outer branch now has.
-    void nextTurn().then(() => (this.turn.holder = this.outer));
+    // By then RivetKit has noted the winner.
+    void nextTurn().then(() => (this.turn.holder = next));
     return output;
   }
 }
@@ -62,7 +72,7 @@ function inOrder(context, given) {
   return given.map(({ name, run }) => ({
     name,
     run(/** @type {Native} */ inner) {
-      const branch = new Branch(turn, outer);
+      const branch = new Branch(inner, turn, outer);
       branches.set(inner, branch);
       const result = branch.end(run(inner));
       begun.push(result);
@@ -88,7 +98,7 @@ export function wrapRaces(Context) {
     const branch = branches.get(context);
     if (!branch) return call();
     while (branch.mustWait) await delay(1);
-    context.checkEvicted();
+    branch.checkNotLost();
     branch.turn.holder = branch;
     return call().catch((/** @type {unknown} */ error) => (branch.endTurn(), Promise.reject(error)));
   });

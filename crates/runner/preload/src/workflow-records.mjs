@@ -3,6 +3,7 @@
 // Invariants:
 // - A record counts as saved only in the form that a save has taken. RivetKit also counts what other branches change during that save, and
 //   forgets the end of a step whose beginning a save has taken.
+// - The record of a loop has the state with which its round has begun, also if the program changes that object.
 // - Only an operation itself checks the records inside it. RivetKit takes those that a replay skips for steps that the code has lost.
 
 import { wrap } from "./wrap.mjs";
@@ -65,8 +66,26 @@ async function flushCopy(context, flush) {
   Object.assign(storage, { flushedState, flushedOutput, flushedError, flushedNameCount: Math.max(storage.flushedNameCount, names) });
 }
 
+/**
+ * @param {Native} context
+ * @param {{ name: string, run: (round: Native, state: unknown) => unknown }} loop
+ */
+const withStateCopies = (context, loop) => ({
+  ...loop,
+  run(/** @type {Native} */ round, /** @type {unknown} */ state) {
+    const { data } = context.storage.history.entries.get(keyOf(context, loop.name)).kind;
+    try {
+      data.state = structuredClone(state);
+    } catch {
+      // It has a proxy of `c.state`, which only a step can change.
+    }
+    return loop.run(round, state);
+  },
+});
+
 /** @param {Native} Context The class that runs the operations of workflows. */
 export function wrapRecords(Context) {
+  wrap(Context, "executeLoop", (context, call, args) => ((args[0] = withStateCopies(context, args[0])), call()));
   wrap(Context, "flushStorage flushStorageWithDeletions", flushCopy);
   wrap(Context, "executeJoin executeLoop executeRace executeRemoved", (context, call, [first]) => call().finally(() => visitInside(context, first.name ?? first)));
 }
