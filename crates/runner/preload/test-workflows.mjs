@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
 import { EARLY_MS, ignore, letProceed, open, reaches } from "./test-clients.mjs";
-import { PRELOAD, VERSION, connectRunner, kill, relay } from "./test-harness.mjs";
+import { PORT, PRELOAD, VERSION, connectRunner, kill, relay } from "./test-harness.mjs";
 import { ageOf } from "./test-running.mjs";
 
 /** Starts a workflow, and waits until it is at this step. */
@@ -140,6 +140,13 @@ export const workflowStops = {
     await logStaysAt(flow, "first second third");
   },
 
+  async "a raw request cannot ask as a node"(key) {
+    const { id } = await openAt("stepping", key);
+    const response = await fetch(`http://127.0.0.1:${PORT}/gateway/${id}/request/inspector/clinch-running`, { headers: { "x-clinch-runner": "another" } });
+    assert.notEqual(response.status, 200);
+    for (const step of ["first", "second", "third"]) letProceed(`${key}-${step}`);
+  },
+
   async "a move waits for a rollback, and the next does not begin"(key) {
     const flow = await openAt("undoing", key);
     await whileMoving(flow, async () => {
@@ -201,9 +208,14 @@ export async function shutdownFinishesLaterSteps() {
     const [early, later, late] = await Promise.all([["stepping", "early"], ["stepping", "later"], ["hurrying", "late"]].map(([type, key]) => openAt(type, key)));
     runners[0].kill("SIGTERM");
     await delay(1200);
-    runners.push(await connectRunner(PRELOAD));
     await Promise.all([later, late].map((flow) => (flow.allow("first"), reaches("second", flow.key))));
-    await Promise.all([reaches("second", "late"), early.allow("first", "second", "third"), logStaysAt(early, "first second third")]);
+    const repeated = reaches("second", "late");
+    early.allow("first", "second", "third");
+    await delay(1500);
+    // There is no other runner yet.
+    await logStaysAt(early, "first");
+    runners.push(await connectRunner(PRELOAD));
+    await Promise.all([repeated, logStaysAt(early, "first second third")]);
     assert.ok(!runners[0].lines.includes("at second early"));
     late.allow("second");
     later.allow("second", "third");

@@ -158,19 +158,20 @@ const hasRequest = (gate) => Boolean(gate.ctx) && isCaller(gate, "onRequest") &&
 
 /**
  * Holds back new work that calls actors, and waits for the end of the other.
- * @param {() => Promise<boolean>} leave Tells the node that the actors must leave. Returns whether they go on serving until each is moved.
+ * @template T
+ * @param {() => T} shutDown
  * @param {() => { gate: Gate, what: string }[]} running The work that is not past its timeout.
  */
-export async function afterLastCalls(leave, running) {
-  if (callers.size === 0) return void (await leave());
+export async function afterLastCalls(shutDown, running) {
+  if (callers.size === 0) return shutDown();
   const start = performance.now();
   const isBusy = () => [...openGates.values()].flat().some((gate) => hasRequest(gate) || hasLastMessage(gate)) || running().some(({ gate, what }) => isCaller(gate, what));
-  const left = (async () => {
+  const idle = (async () => {
     do await delay(LOOK_MS);
     while (performance.now() < start + HOLD_MS && isBusy());
-    return leave();
   })();
-  hold = { lastCause: Date.now() + SLACK_MS, ended: Promise.allSettled([left]).then(() => delay(NOTICE_MS)) };
-  if (await left) hold = undefined;
-  else setTimeout(() => (hold = undefined), STOP_MS).unref();
+  hold = { lastCause: Date.now() + SLACK_MS, ended: idle.then(() => delay(NOTICE_MS)) };
+  await idle;
+  setTimeout(() => (hold = undefined), STOP_MS).unref();
+  return shutDown();
 }

@@ -1,13 +1,11 @@
 // Says when a workflow must wait before its next step, because its actor is about to stop. A step that began then could be cut off, and run again.
 //
-// Invariant: a workflow waits only for its own actor, or for a second. Others may await it, and its deadlines run on. So a runner that shuts down
-// while steps run has itself drained, and each actor leaves when it is ready.
+// Invariant: while another runner could take it, a workflow waits only for its own actor, or for a second. Others may await it, and its deadlines run on.
 // Not here: how a step waits (`workflow-steps.mjs`).
 
 import { setTimeout as delay } from "node:timers/promises";
 import { afterLastCalls } from "./last-calls.mjs";
-import { isAborted } from "./receipts.mjs";
-import { askNode, evictionMs } from "./serving.mjs";
+import { askNode, evictionMs, hasOtherRunner } from "./serving.mjs";
 import { causeIn } from "./traces.mjs";
 import { features } from "./versions.mjs";
 /** @import { Gate } from "./gate.mjs" */
@@ -15,8 +13,8 @@ import { features } from "./versions.mjs";
 /** @import { Native } from "./wrap.mjs" */
 
 /** The request with which a node asks for the age of the oldest work, in ms. The body is empty if there is none. */
-export const QUESTION = "/inspector/clinch-running";
-/** A node adds this header with the key of this runner, if the question comes through a gateway. */
+const QUESTION = "/inspector/clinch-running";
+/** Its header with the key of this runner. A node removes it from the raw request of a caller, which can have the same path here. */
 const RUNNER = "x-clinch-runner";
 /** A shutdown takes work that begins so soon after its signal for earlier work, and a node waits for any call of this age. */
 const LONG_MS = 1000;
@@ -26,28 +24,36 @@ const WAITING_MS = 250;
 const QUESTION_MS = 2000;
 /** RivetKit's shutdown returns before its actors have begun to stop. Those of RivetKit 2 may even serve for minutes more, if their pool says so. */
 const STOP_MS = 10_000;
+/** For so long, the workflows of a last runner go on for actors that await them. */
+const CALLED_MS = 50_000;
 const LOOK_MS = 20;
 
 /** @type {WeakMap<Gate, { first: number, last: number, finishes?: number }>} The times of a node's questions, and of the first that says that the actor finishes. */
 const moves = new WeakMap();
-/** @type {WeakMap<Gate, string>} */
-const runnerKeys = new WeakMap();
-/** Whether a shutdown holds all workflows. */
-let holdsAll = () => false;
-/** Whether this runner has had itself drained. What a step awaits may then find no other runner. */
+/** @type {string | undefined} RivetKit hides it. */
+let runnerKey;
+/** @type {(gate: Gate) => boolean} Whether a shutdown holds its workflow. */
+let isHeld = () => false;
+/** Whether a shutdown waits for later steps. What they await may be held or stopped. */
 export let isLeaving = false;
 
 /** @type {(work: Work) => boolean} Whether it is a step, or the rollback of one. */
 export const isOfWorkflow = ({ kind }) => kind === "background";
+/** @type {(request?: Native) => boolean} */
+export const isQuestion = (request) => request?.uri === QUESTION && RUNNER in request.headers;
 
 /**
  * @param {Gate} gate
  * @param {number} ms
  */
-function hasCallOfAge(gate, ms) {
+function hasCallOfAge(gate, ms, isOfActor = false) {
   const now = Date.now();
-  return gate.handlers.values().some(({ kind, what, began, timeoutMs }) => (kind === "call" || kind === "schedule") && what !== "onWebSocket" && now - began >= ms && now - began < timeoutMs);
+  const calls = gate.handlers.values().filter(({ kind, what, cause }) => (kind === "call" || kind === "schedule") && what !== "onWebSocket" && (cause || !isOfActor));
+  return calls.some(({ began, timeoutMs }) => now - began >= ms && now - began < timeoutMs);
 }
+
+/** @type {(gate: Gate, since: number) => boolean} Whether the last calls, which finish since that time, may be awaiting its workflow. */
+const delaysLastCall = (gate, since) => performance.now() - since >= WAITING_MS && hasCallOfAge(gate, WAITING_MS);
 
 /**
  * @param {Gate} gate
@@ -57,7 +63,7 @@ export function noteMove(gate, { headers }) {
   const now = performance.now();
   const { first = now, finishes = causeIn(headers) && now } = moves.get(gate) ?? {};
   moves.set(gate, { first, last: now, finishes });
-  if (headers[RUNNER]) runnerKeys.set(gate, headers[RUNNER]);
+  runnerKey = headers[RUNNER];
 }
 
 /**
@@ -67,27 +73,36 @@ export function noteMove(gate, { headers }) {
  */
 export function isStepHeld(gate, workOf) {
   const [move, now] = [moves.get(gate), performance.now()];
-  if (!move || now - move.last >= QUESTION_MS) return holdsAll();
+  if (!move || now - move.last >= QUESTION_MS) return isHeld(gate);
   if (workOf(gate).some(({ began }) => began < move.first)) return false;
-  return !(move.finishes ? now - move.finishes >= WAITING_MS && hasCallOfAge(gate, WAITING_MS) : hasCallOfAge(gate, LONG_MS));
+  return !(move.finishes ? delaysLastCall(gate, move.finishes) : hasCallOfAge(gate, LONG_MS));
 }
 
-/** @param {number} ms */
-function holdAll(ms) {
-  const end = performance.now() + ms;
-  holdsAll = () => performance.now() < end;
-}
-
-/** @param {Gate} gate One that runs here. Returns whether the node has agreed. */
+/** @param {Gate} gate One that runs here. Returns whether the node now moves all actors to other runners. */
 async function drainRunner(gate) {
-  if (!features.stopsItsActors && (await evictionMs()) > 0) return false;
-  await askNode(`/gateway/${gate.actorId}${QUESTION}`);
-  const key = runnerKeys.get(gate);
-  return !!key && (await askNode(`/runners/${encodeURIComponent(key)}/drain`, "{}"))?.status === 200;
+  if (!runnerKey) await askNode(`/gateway/${gate.actorId}${QUESTION}`);
+  return !!runnerKey && (await hasOtherRunner(runnerKey)) && (await askNode(`/runners/${encodeURIComponent(runnerKey)}/drain`, "{}"))?.status === 200;
 }
 
 /**
- * Waits for the work that runs, then for the calls between actors, and then for the steps that have begun meanwhile.
+ * Holds the workflows until no step runs. If that takes long, the node moves each actor when it is ready. Without another runner, all serve here until then.
+ * @param {() => Work | undefined} findStep
+ */
+async function untilNoStep(findStep) {
+  const began = performance.now();
+  isHeld = (gate) => performance.now() > began + CALLED_MS || !hasCallOfAge(gate, WAITING_MS, true);
+  if (findStep() && !features.stopsItsActors && (await evictionMs()) > 0) return;
+  for (let nextTry = began + LONG_MS, step; (step = findStep()); await delay(LOOK_MS)) {
+    if (performance.now() < nextTry) continue;
+    isLeaving = true;
+    const isDrained = await drainRunner(step.gate);
+    if (isDrained) isHeld = () => false;
+    nextTry = isDrained ? Infinity : performance.now() + LONG_MS;
+  }
+}
+
+/**
+ * Waits for the work that runs, then for the steps that have begun meanwhile, and then for the calls between actors.
  * @param {() => Promise<void>} shutDown
  * @param {() => Work[]} allWork
  * @param {(gate: Gate) => Work[]} workOf
@@ -97,23 +112,19 @@ export async function afterLastSteps(shutDown, allWork, workOf) {
   for (; ; await delay(LOOK_MS)) {
     const earlier = allWork().find(({ began }) => began <= last);
     if (!earlier) break;
-    holdsAll = () => !workOf(earlier.gate).includes(earlier);
+    isHeld = () => !workOf(earlier.gate).includes(earlier);
   }
-  holdAll(LONG_MS);
-  const stop = () => (holdAll(STOP_MS), shutDown());
-  await afterLastCalls(async () => {
-    const step = allWork().find((work) => isOfWorkflow(work) && !isAborted(work.gate));
-    isLeaving = !!step && (await drainRunner(step.gate));
-    if (!isLeaving) await stop();
-    return isLeaving;
+  await untilNoStep(() => allWork().find(isOfWorkflow));
+  const finishes = performance.now();
+  isHeld = (gate) => !delaysLastCall(gate, finishes);
+  return afterLastCalls(() => {
+    const end = performance.now() + STOP_MS;
+    isHeld = () => performance.now() < end;
+    return shutDown();
   }, allWork);
-  if (!isLeaving) return;
-  while (allWork().some(isOfWorkflow)) await delay(LOOK_MS);
-  await stop();
 }
 
 /** A process may start another registry after a shutdown. */
 export function forgetShutdown() {
-  holdAll(0);
-  isLeaving = false;
+  [isHeld, isLeaving, runnerKey] = [() => false, false, undefined];
 }

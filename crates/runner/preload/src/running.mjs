@@ -5,7 +5,7 @@
 
 import { Buffer } from "node:buffer";
 import { hasLastMessage, noteQuestion } from "./last-calls.mjs";
-import { QUESTION, afterLastSteps, forgetShutdown, isOfWorkflow, noteMove } from "./last-steps.mjs";
+import { afterLastSteps, forgetShutdown, isOfWorkflow, isQuestion, noteMove } from "./last-steps.mjs";
 import { gateOf } from "./ownership.mjs";
 import { reportFailure } from "./reports.mjs";
 import { atEnd, wrap } from "./wrap.mjs";
@@ -68,7 +68,7 @@ export function noteRunningWork(callbacks, graceMs, timeoutMs) {
   callbacks.onBeforeActionResponse &&= noted("onBeforeActionResponse", onBeforeActionResponse);
   /** @type {Callback} */
   const answer = async (error, payload) => {
-    if (payload?.request?.uri !== QUESTION) return onRequest(error, payload);
+    if (!isQuestion(payload?.request)) return onRequest(error, payload);
     noteQuestion(payload);
     const gate = gateOf(payload.ctx);
     noteMove(gate, payload.request);

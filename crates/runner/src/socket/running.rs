@@ -18,13 +18,14 @@ pub(super) const PAUSE: Duration = Duration::from_millis(100);
 /// The header of an actor's call with the time at which the first work of that chain of calls has begun.
 const CAUSE: &str = "x-clinch-cause";
 
-/// The header with the key of the runner that gets the request.
+/// The header of the question with the key of the runner. RivetKit gives the preload the same path for a caller's raw request, which lacks it.
 const RUNNER: &str = "x-clinch-runner";
 
 /// RivetKit does not tell the preload the key of its runner, which it needs to drain it. So it asks the question itself, through a gateway.
 pub(super) fn name_runner(head: &mut RequestHead, key: &str) {
+    head.headers
+        .retain(|(name, _)| !name.eq_ignore_ascii_case(RUNNER));
     if head.path == PATH {
-        head.headers.retain(|(name, _)| name != RUNNER);
         head.headers.push((RUNNER.to_owned(), key.to_owned()));
     }
 }
@@ -37,8 +38,10 @@ pub(super) fn is_caused_by(headers: &Headers, time: WallMs) -> bool {
 }
 
 /// With a last cause, the question says that the actor finishes. The preload then holds back the calls that the node does not see.
-pub(super) fn question_headers(last_cause: Option<WallMs>) -> Headers {
-    Vec::from_iter(last_cause.map(|last| (CAUSE.to_owned(), last.0.to_string())))
+pub(super) fn question_headers(key: &str, last_cause: Option<WallMs>) -> Headers {
+    let mut headers = vec![(RUNNER.to_owned(), key.to_owned())];
+    headers.extend(last_cause.map(|last| (CAUSE.to_owned(), last.0.to_string())));
+    headers
 }
 
 /// What one generation knows.
