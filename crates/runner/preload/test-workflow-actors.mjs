@@ -107,7 +107,7 @@ export const workflowActors = {
   }, HASTY),
   choosing: logging(async (flow) => {
     await flow.step("first", gated("first"));
-    const receive = (name) => ({ name, run: (branch) => branch.queue.next("message", { names: [name] }).then(() => name) });
+    const receive = (name) => ({ name, run: (branch) => branch.queue.next("message", { names: [name] }).then(() => branch.step("check", async () => {})).then(() => branch.step("work", async () => name)) });
     const inner = { name: "inner", run: async (branch) => (await branch.race("race", [receive("others")])).value };
     await flow.loop("laps", async (lap) => lap.step("note", noted((await lap.race("race", [receive("jobs"), inner])).value)));
   }),
