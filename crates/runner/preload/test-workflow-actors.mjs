@@ -107,7 +107,7 @@ export const workflowActors = {
   }, HASTY),
   choosing: logging(async (flow) => {
     await flow.step("first", gated("first"));
-    const receive = (name) => ({ name, run: (branch) => branch.queue.next("message", { names: [name] }).then(() => branch.step("check", async () => {})).then(() => branch.step("work", async () => name)) });
+    const receive = (name) => ({ name, run: (branch) => branch.queue.next("message", { names: [name] }).then(() => name) });
     const inner = { name: "inner", run: async (branch) => (await branch.race("race", [receive("others")])).value };
     await flow.loop("laps", async (lap) => lap.step("note", noted((await lap.race("race", [receive("jobs"), inner])).value)));
   }),
@@ -131,6 +131,7 @@ export const workflowActors = {
     await lap.rollbackCheckpoint("checkpoint");
     await lap.tryStep({ name: "optional", maxRetries: 0, run: () => Promise.reject(new Error("planned")) });
     await lap.try("tolerated", (block) => block.join("pair", { a: { run: (branch) => undoable(branch, "tolerated") }, b: { run: fail } }));
+    await lap.join("plain", { a: { run: async () => console.log(`at plain ${flow.key[0]}`) } });
     await lap.race("race", [{ name: "a", run: (branch) => undoable(branch, "winner") }, { name: "b", run: (branch) => branch.sleep("hour", 3_600_000) }]);
     await lap.join("pair", { a: { run: (branch) => undoable(branch, "sibling") }, b: { run: (branch) => undoable(branch, "own").then(() => isRefused && fail(branch)) } });
   })),

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
 import { EARLY_MS, ignore, letProceed, open, reaches } from "./test-clients.mjs";
-import { PORT, PRELOAD, VERSION, connectRunner, kill, relay } from "./test-harness.mjs";
+import { PORT, PRELOAD, VERSION, connectRunner, kill, line, relay } from "./test-harness.mjs";
 import { ageOf } from "./test-running.mjs";
 
 /** Starts a workflow, and waits until it is at this step. */
@@ -114,9 +114,12 @@ export const workflowStops = {
 
   async "a rollback reaches the steps of branches and of the failed round, also behind a handled failure"(key) {
     const flow = await open("nesting", key);
+    let effects = 0;
+    void line((text) => text === `at plain ${key}` && ++effects < 0);
     for (const isRefused of [false, true]) await flow.handle.send("jobs", isRefused);
     await logStaysAt(flow, "own sibling winner tolerated");
     await restartAndExpect(flow, "own sibling winner tolerated");
+    assert.equal(effects, 2);
   },
 
   async "mended code runs no step after a rollback"(key) {

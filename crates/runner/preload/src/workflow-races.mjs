@@ -2,7 +2,6 @@
 //
 // Invariants:
 // - No branch wins while another has taken a message and not yet begun its next operation. RivetKit would drop the message with the loser.
-// - A branch that has just taken a message ends or waits before another takes one. One of them would lose, with its message half done.
 // - A branch that a stop interrupts ends after all others. RivetKit would not record a later winner, and a rollback would end at the race.
 
 import { setImmediate as nextTurn, setTimeout as delay } from "node:timers/promises";
@@ -10,15 +9,13 @@ import { stopOf } from "./workflow-steps.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Native } from "./wrap.mjs" */
 
-const LOOK_MS = 5;
-
 /** One run of a branch. Of those in a race and in the races inside it, at most one has the turn to take a message or to win. */
 class Branch {
   #hasEnded = false;
 
   /**
    * @param {Native} context
-   * @param {{ holder?: Branch, receivers: Set<Branch> }} turn The receivers have taken a message since they began, themselves or in an inner race.
+   * @param {{ holder?: Branch }} turn
    * @param {Branch} [outer] The one in which its race is.
    */
   constructor(context, turn, outer) {
@@ -37,15 +34,6 @@ class Branch {
     return !!holder && !holder.#hasEnded && !this.#isInside(holder);
   }
 
-  get mayReceive() {
-    return !this.mustWait && this.turn.receivers.values().every((other) => other.#hasEnded || this.#isInside(other));
-  }
-
-  noteMessage() {
-    this.turn.receivers.add(this);
-    this.outer?.noteMessage();
-  }
-
   /** Throws if it has lost, or a branch around it. RivetKit does not tell an inner race of that. */
   checkNotLost() {
     if (this.context.isEvicted()) this.context.checkEvicted();
@@ -59,11 +47,10 @@ class Branch {
   /** @param {Promise<unknown>} result That of the program's function. */
   async end(result) {
     const output = await result.catch((error) => ((this.#hasEnded = true), Promise.reject(error)));
-    while (this.mustWait) await delay(LOOK_MS);
+    while (this.mustWait) await delay(1);
     // If it still has the turn, its output may be a message, which the outer branch now has.
     const next = this.turn.holder === this ? this.outer : this.turn.holder;
     this.turn.holder = this;
-    this.turn.receivers.delete(this);
     // By then RivetKit has noted the winner.
     void nextTurn().then(() => (this.turn.holder = next));
     return output;
@@ -79,7 +66,7 @@ const branches = new WeakMap();
  */
 function inOrder(context, given) {
   const outer = branches.get(context);
-  const turn = outer?.turn ?? { receivers: new Set() };
+  const turn = outer?.turn ?? {};
   /** @type {Promise<unknown>[]} */
   const begun = [];
   return given.map(({ name, run }) => ({
@@ -107,11 +94,10 @@ export function wrapRaces(Context) {
   });
   // Each operation begins with it.
   wrap(Context, "checkEvicted", (context, call) => (branches.get(context)?.endTurn(), call()));
-  wrap(Context, "recordQueueMessages", (context, call) => (branches.get(context)?.noteMessage(), call()));
   wrap(Context, "executeQueueNextBatch", async (context, call) => {
     const branch = branches.get(context);
     if (!branch) return call();
-    while (!branch.mayReceive) await delay(LOOK_MS);
+    while (branch.mustWait) await delay(1);
     branch.checkNotLost();
     branch.turn.holder = branch;
     return call().catch((/** @type {unknown} */ error) => (branch.endTurn(), Promise.reject(error)));

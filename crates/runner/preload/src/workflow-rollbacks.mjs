@@ -7,7 +7,7 @@ import { keyOf } from "./workflow-records.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Native } from "./wrap.mjs" */
 
-/** @type {WeakSet<object>} The histories of the runs that had failed when they were loaded. */
+/** @type {WeakSet<object>} The histories that are replayed with the error of an earlier failure. An operator's retry deletes that. */
 const failedBefore = new WeakSet();
 
 /**
@@ -17,7 +17,10 @@ const failedBefore = new WeakSet();
  */
 function entryToUndo(context, name) {
   const { mode, storage } = context;
-  return mode === "rollback" && !failedBefore.has(storage) ? storage.history.entries.get(keyOf(context, name)) : undefined;
+  if (mode !== "rollback" || failedBefore.has(storage)) return undefined;
+  const { entries } = storage.history;
+  // Without one no step has a rollback.
+  return entries.values().some((/** @type {Native} */ { kind }) => kind.type === "rollback_checkpoint") ? entries.get(keyOf(context, name)) : undefined;
 }
 
 /**
@@ -41,14 +44,19 @@ async function enterBranches(context, call, [name, branches]) {
   if (!ends) return call();
   // RivetKit has deleted the records of the losers.
   const all = (Array.isArray(branches) ? branches : Object.entries(branches).map(([key, { run }]) => ({ name: key, run }))).filter((one) => (kind.data.winner ?? one.name) === one.name);
-  for (const branch of all) await branch.run(context.createBranch([...location, context.storage.nameRegistry.indexOf(branch.name)])).catch(() => {});
+  const { history, nameRegistry } = context.storage;
+  for (const branch of all) {
+    const inside = `${keyOf(context, name)}/${branch.name}/`;
+    // One without operations may have effects of its own. No replay of RivetKit repeats those.
+    if (history.entries.keys().some((/** @type {string} */ key) => key.startsWith(inside))) await branch.run(context.createBranch([...location, nameRegistry.indexOf(branch.name)])).catch(() => {});
+  }
   context.checkEvicted();
   return all.every((branch) => ["completed", "failed"].includes(ends[branch.name]?.status)) ? replayForward(context, call) : call();
 }
 
 /** @param {Native} Context The class that runs the operations of workflows. */
 export function wrapRollbacks(Context) {
-  wrap(Context, "checkEvicted", ({ storage }, call) => (storage.flushedState === "failed" && failedBefore.add(storage), call()));
+  wrap(Context, "checkEvicted", ({ storage }, call) => (storage.state === "running" && storage.error && failedBefore.add(storage), call()));
   wrap(Context, "executeJoin executeRace", enterBranches);
   wrap(Context, "executeLoop", async (context, call, [{ name, run }]) => {
     const { id, location, kind } = entryToUndo(context, name) ?? {};
