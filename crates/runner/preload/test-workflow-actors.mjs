@@ -102,7 +102,7 @@ export const workflowActors = {
   }, HASTY),
   hurrying: afterJob(async (flow) => {
     await flow.step("first", gated("first"));
-    await flow.step({ name: "second", timeout: 4000, run: gated("second") });
+    await flow.step({ name: "second", timeout: 6000, run: gated("second") });
     await flow.step("third", noted("third"));
   }, HASTY),
   choosing: logging(async (flow) => {

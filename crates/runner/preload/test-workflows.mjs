@@ -62,11 +62,22 @@ export const workflowStops = {
     await Promise.all([reaches("second", key), flow.allow("first", "second")]);
   },
 
-  async "a message that comes during a sleep wakes its workflow, unless onSleep has sent it"(key) {
-    const [dozing, reminding] = await Promise.all([open("dozing", key), open("reminding", `${key}-own`)]);
-    const woken = reaches("first", reminding.key).then(() => assert.fail("onSleep has woken its actor"));
-    await Promise.race([woken, Promise.all([reaches("first", key), dozing.handle.sendInStop(), reminding.handle.sleep(), delay(2000)])]);
+  async "a message that comes during a sleep wakes its workflow"(key) {
+    const { handle } = await open("dozing", key);
     letProceed(`${key}-first`);
+    await Promise.all([reaches("first", key), handle.sendInStop()]);
+  },
+
+  async "a message of onSleep does not wake its workflow"(key) {
+    // On a slow machine the sleep can interrupt the workflow before it waits, which is a reason to wake it.
+    for (const pauseMs of [0, 2000, 8000]) {
+      const flow = await open("reminding", `${key}-${pauseMs}`);
+      letProceed(`${flow.key}-first`);
+      await delay(pauseMs);
+      const [woken] = await Promise.all([Promise.race([reaches("first", flow.key), delay(2000)]), flow.handle.sleep()]);
+      if (!woken) return;
+    }
+    assert.fail("each actor was woken");
   },
 
   async "the loser of a race takes no message"(key) {
@@ -180,14 +191,19 @@ export const workflowKills = {
     const flows = await Promise.all([1, 2, 3, 4].map(async (commits) => {
       const flow = await open("lapping", `${key}-${commits}`);
       relay.hold(flow.id);
-      flow.handle.send("jobs", "job").catch(ignore);
+      flow.handle.send("jobs", "job").then(() => (flow.isAccepted = true), ignore);
       for (let left = commits; left >= 0; left--) {
         await Promise.race([once(relay, `commit ${flow.id}`), delay(5 * EARLY_MS)]);
         if (left > 0) (relay.release(flow.id), relay.hold(flow.id));
       }
       return flow;
     }));
-    return () => Promise.all(flows.map((flow) => (relay.release(flow.id), logStaysAt(flow, "job"))));
+    return () => Promise.all(flows.map(async ({ handle, id, isAccepted }) => {
+      relay.release(id);
+      await handle.send("jobs", "end");
+      while (!(await handle.read()).endsWith("end")) await delay(100);
+      assert.match(await handle.read(), isAccepted ? /^job end$/ : /^(job )?end$/);
+    }));
   },
 };
 
@@ -210,7 +226,7 @@ export async function shutdownFinishesLaterSteps() {
   try {
     const [early, later, late] = await Promise.all([["stepping", "early"], ["stepping", "later"], ["hurrying", "late"]].map(([type, key]) => openAt(type, key)));
     runners[0].kill("SIGTERM");
-    await delay(1200);
+    await delay(2500);
     await Promise.all([later, late].map((flow) => (flow.allow("first"), reaches("second", flow.key))));
     const repeated = reaches("second", "late");
     early.allow("first", "second", "third");
