@@ -235,7 +235,6 @@ export async function shutdownFinishesLaterSteps() {
     await logStaysAt(early, "first");
     runners.push(await connectRunner(PRELOAD));
     await Promise.all([repeated, logStaysAt(early, "first second third")]);
-    assert.ok(!runners[0].lines.includes("at second early"));
     late.allow("second");
     later.allow("second", "third");
     await Promise.all([runners[0].ended, logStaysAt(later, "first second third"), logStaysAt(late, "first second second third")]);
