@@ -1,7 +1,7 @@
 // Lets the replay that collects the rollbacks of a failed workflow reach all finished steps. RivetKit enters no branch and no loop, and ends at any failure.
 //
 // Invariant: of a loop, only the round that has failed is rolled back. Earlier ones may be other jobs, and their records may be gone.
-// A run that had failed before is left as it is: somebody may have undone it by hand.
+// The replay of a run with a stored error collects no further rollbacks, because an operator may already have compensated those steps.
 
 import { keyOf } from "./workflow-records.mjs";
 import { wrap } from "./wrap.mjs";
