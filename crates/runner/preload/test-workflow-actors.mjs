@@ -20,6 +20,10 @@ const logging = (run, more) => actor({
   state: { log: [] },
   queues: { jobs: queue(), others: queue() },
   run: workflow(run),
+  createVars(c) {
+    c.abortSignal.addEventListener("abort", () => console.log(`at stop ${c.key[0]}`));
+    return { stop: c.abortSignal };
+  },
   actions: {
     read: (c) => c.state.log.join(" "),
     sleep: (c) => c.sleep(),
@@ -117,7 +121,7 @@ export const workflowActors = {
     await flow.join("workers", { a: worker, b: worker });
   }),
   lapping: logging((flow) => flow.loop("laps", async (lap) => lap.step("note", noted((await lap.queue.next("job")).body)))),
-  dozing: afterJob((flow) => flow.step("first", gated("first")), { createVars: (c) => ({ stop: c.abortSignal }) }),
+  dozing: afterJob((flow) => flow.step("first", gated("first"))),
   reminding: afterJob((flow) => flow.step("first", gated("first")), { onSleep: (c) => c.queue.send("jobs", null) }),
   reserving: afterJob(async (flow) => {
     const failsOnce = (c) => (c.state.log.includes("refused") ? noted("released")(c) : noted("refused")(c).then(() => Promise.reject(new Error("planned"))));
@@ -135,6 +139,13 @@ export const workflowActors = {
     await lap.race("race", [{ name: "a", run: (branch) => undoable(branch, "winner") }, { name: "b", run: (branch) => branch.sleep("hour", 3_600_000) }]);
     await lap.join("pair", { a: { run: (branch) => undoable(branch, "sibling") }, b: { run: (branch) => undoable(branch, "own").then(() => isRefused && fail(branch)) } });
   })),
+  halting: afterJob(async (flow) => {
+    console.log(`at replay ${flow.key[0]}`);
+    await flow.rollbackCheckpoint("checkpoint");
+    await flow.step({ name: "outer", run: async () => {}, rollback: noted("outer") });
+    await flow.join("pair", { a: { run: (branch) => branch.step({ name: "inner", run: async () => {}, rollback: noted("inner") }) } });
+    await fail(flow);
+  }),
   tolerating: afterJob(async (flow) => {
     const pay = { timeout: 100, run: (c) => noted("pay")(c).then(() => delay(1000)) };
     const first = await flow.tryStep({ name: "first", ...pay });

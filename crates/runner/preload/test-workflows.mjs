@@ -21,17 +21,17 @@ async function logStaysAt({ handle }, log) {
   assert.equal(await handle.read(), log);
 }
 
+const beginStop = ({ handle, key }) => Promise.all([reaches("stop", key), handle.sleep()]);
+
 async function restartAndExpect(flow, log) {
-  await flow.handle.sleep();
-  await delay(1500);
+  await beginStop(flow);
   await logStaysAt(flow, log);
 }
 
 /** Lets the running step end after the stop has begun. */
 const stopsDuring = (type, step, log) => async (key) => {
   const flow = await openAt(type, key, step);
-  await flow.handle.sleep();
-  await delay(1500);
+  await beginStop(flow);
   flow.allow(step, "second");
   await logStaysAt(flow, log);
 };
@@ -57,8 +57,7 @@ export const workflowStops = {
 
   async "a workflow that a stop interrupts goes on without a call"(key) {
     const flow = await openAt("limited", key);
-    await flow.handle.sleep();
-    await delay(1500);
+    await beginStop(flow);
     await Promise.all([reaches("second", key), flow.allow("first", "second")]);
   },
 
@@ -218,6 +217,23 @@ export async function randomWorkflowRunsOnce(seed) {
     log = (await handle.read().catch(ignore)) ?? "";
   }
   assert.deepEqual(log.split(" "), [...new Set(log.split(" "))]);
+}
+
+/** RivetKit alone runs only one of these rollbacks, and an operator may have undone the other step by hand. */
+export async function earlierFailureGetsNoRollbacks() {
+  let runner = await connectRunner("");
+  try {
+    const flow = await open("halting", "earlier");
+    await flow.handle.send("jobs", null);
+    await logStaysAt(flow, "outer");
+    runner.kill("SIGTERM");
+    await runner.ended;
+    runner = await connectRunner(PRELOAD);
+    await Promise.all([reaches("replay", flow.key), flow.handle.read()]);
+    await logStaysAt(flow, "outer");
+  } finally {
+    await kill(runner);
+  }
 }
 
 /** The second steps begin while the shutdown waits for the first of `early`. That of `late` awaits something that the shutdown has stopped. */
