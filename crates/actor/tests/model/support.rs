@@ -180,7 +180,7 @@ impl Node {
                     Settle::Retry(delay) => {
                         for message in store.messages.iter_mut().filter(|m| m.id == id) {
                             message.retries += 1;
-                            message.not_before = message.not_before.after(delay);
+                            message.not_before = WallMs(self.now.load(Ordering::Relaxed)).after(delay);
                         }
                     }
                 },
