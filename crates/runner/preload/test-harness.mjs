@@ -91,7 +91,11 @@ export async function connectRunner(options, env) {
     assert.fail(`The runner ended: ${runner.lines.join("\n")}`),
   );
   const connected = Promise.race([once(relay, "runner admitted"), ended]);
-  await limited(connected, PROCESS_MS, () => `the runner did not connect: ${runner.lines}`);
+  await limited(connected, PROCESS_MS, () => `the runner did not connect: ${runner.lines}`).catch(async (error) => {
+    // If it connected later, it would take the actors of the next tests.
+    await kill(runner);
+    throw error;
+  });
   return runner;
 }
 
