@@ -5,6 +5,7 @@ use std::process::Command;
 use serde_json::Value;
 
 #[test]
+#[ignore = "a soak: nineteen workloads"]
 fn every_workload_gets_answers_without_errors_and_says_what_was_durable() {
     // In the target folder, because the system's temporary folder may be in memory.
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();

@@ -26,6 +26,7 @@ const ELECTION_MIN: Duration = Duration::from_millis(450);
 const CREATORS: usize = 64;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a soak: little can run beside it"]
 async fn g1_g5_nodes_leave_join_and_lose_their_disks_under_load() -> anyhow::Result<()> {
     let _alone = ONE_AT_A_TIME.lock().await;
     let actors = usize::try_from(number("CLINCH_ACTORS", 500))?;

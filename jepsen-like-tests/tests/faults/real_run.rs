@@ -36,6 +36,7 @@ async fn run(bug: &str, fault: &str, seed: &str) -> anyhow::Result<(Option<i32>,
 }
 
 #[tokio::test]
+#[ignore = "a soak: little can run beside it"]
 async fn a_cut_through_the_relays_breaks_no_law() -> anyhow::Result<()> {
     let (status, page) = run("", "one-way", "1").await?;
     assert!(status == Some(0) && page.contains("CLEAN"), "{status:?}");
@@ -44,6 +45,7 @@ async fn a_cut_through_the_relays_breaks_no_law() -> anyhow::Result<()> {
 
 #[cfg(all(feature = "planted", debug_assertions))]
 #[tokio::test]
+#[ignore = "a soak: little can run beside it"]
 async fn a_backup_that_is_not_recognised_is_found() -> anyhow::Result<()> {
     let (status, page) = run("backup-in-place", "backup", "1").await?;
     assert!(
@@ -55,6 +57,7 @@ async fn a_backup_that_is_not_recognised_is_found() -> anyhow::Result<()> {
 
 #[cfg(all(feature = "planted", debug_assertions))]
 #[tokio::test]
+#[ignore = "a soak: little can run beside it"]
 async fn an_empty_cluster_that_wins_is_found() -> anyhow::Result<()> {
     let (status, page) = run("empty-cluster-wins", "empty-disks", "1").await?;
     assert!(
@@ -65,6 +68,7 @@ async fn an_empty_cluster_that_wins_is_found() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "a soak: little can run beside it"]
 async fn actors_move_to_a_region_that_was_lost_and_is_back() -> anyhow::Result<()> {
     let (status, page) = run("", "promote", "1").await?;
     assert!(
@@ -75,6 +79,7 @@ async fn actors_move_to_a_region_that_was_lost_and_is_back() -> anyhow::Result<(
 }
 
 #[tokio::test]
+#[ignore = "a soak: little can run beside it"]
 async fn a_node_with_a_hung_disk_steps_aside() -> anyhow::Result<()> {
     let (status, page) = run("", "hung-disk", "1").await?;
     assert!(status == Some(0) && page.contains("CLEAN"), "{status:?}");

@@ -420,6 +420,7 @@ fn plain_runners_that_connect_again_lose_nothing() {
 
 #[cfg(feature = "planted")]
 #[test]
+#[ignore = "a soak: fourteen searches"]
 fn planted_bugs_of_runners_are_found() {
     use Mode::{Durable, Plain};
     let (cuts, kills) = (&[Fault::CutOff; 2][..], &[Fault::KillRunners; 3][..]);

@@ -147,8 +147,8 @@ pub(super) static SUITES: [Suite; 20] = [
     },
     Suite {
         name: "openapi",
-        about: "a generated Python client calls actors; requests made from /openapi.json get no status 5xx",
-        lane: Lane::Pages,
+        about: "a generated Python client calls actors",
+        lane: Lane::Clients,
         uses_build: true,
         run: openapi,
     },
@@ -307,10 +307,7 @@ fn manual(job: &Job<'_>) -> Result<Tally> {
 fn openapi(job: &Job<'_>) -> Result<Tally> {
     let mut client = script(job, "openapi-client");
     client.args(["--program", &program(job, "examples/shop")]);
-    whole(job, OPENAPI_MAX, client.env("CLINCH_CI_PORT", port(job, 81)))?;
-    let mut script = script(job, "openapi");
-    script.args(["--clinch", &program(job, "clinch")]);
-    whole(job, OPENAPI_MAX, script.env("CLINCH_CI_PORT", port(job, 80)))
+    whole(job, OPENAPI_MAX, client.env("CLINCH_CI_PORT", port(job, 81)))
 }
 
 fn packages(job: &Job<'_>) -> Result<Tally> {

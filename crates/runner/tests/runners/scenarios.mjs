@@ -99,14 +99,15 @@ class Scenario {
 
 /** These run only with --all or --filter: most scenarios of other versions and runtimes than RivetKit 3.0.0 on Node.js, and some slow ones. */
 const SOAK = [
-	/^import-2/,
+	/^import/,
+	/^postgres › two sinks/,
 	/^as-on-rivet-2\S* › (?!each key)/,
 	/^replacing › .*(Bun|Deno|plain)/,
 	/^old-serverless/,
 	/^copies/,
 	/^guides › the (quick start|README|types|Worker)/,
 	/^(moves|find|inspect|trouble|upgrades) › .*(of|of RivetKit|on|plain) 2\.\d/,
-	/^upgrades › (they go from|state, schedule)/,
+	/^upgrades › (they go from|state, schedule|an actor survives another size)/,
 	/^erasing › by the SQLite of the node/,
 	/^parts › schedules that become due during saves/,
 	/^(engine|worker) › .*(kill|split|endless)/,
