@@ -21,6 +21,7 @@ fn text(output: &Output) -> String {
 }
 
 #[test]
+#[ignore = "a soak"]
 fn a_seed_gives_the_same_trace_again_and_another_seed_another_one() {
     let output = simulator(&[
         "sim",
@@ -43,6 +44,7 @@ fn a_seed_gives_the_same_trace_again_and_another_seed_another_one() {
 }
 
 #[test]
+#[ignore = "a soak"]
 fn a_few_seeds_break_no_law_and_faults_really_strike() {
     let output = simulator(&["sim", "--seed", "7", "--seeds", "2", "--minutes", "0.2"]);
     let text = text(&output);
@@ -97,6 +99,7 @@ fn a_history_left_behind_is_judged_again_as_it_was() {
 }
 
 #[test]
+#[ignore = "a soak"]
 fn lying_disks_are_detected_and_the_replay_command_is_printed() {
     let faults = "lying-sync,power-loss-all,power-loss-several";
     let output = simulator(&["sim", "--seed", "1", "--seeds", "6", "--faults", faults]);
@@ -111,6 +114,7 @@ fn lying_disks_are_detected_and_the_replay_command_is_printed() {
 
 #[cfg(feature = "planted")]
 #[test]
+#[ignore = "a soak"]
 fn a_bug_put_in_on_purpose_is_caught() {
     // The events of a seed change with the code. With these faults, four in five seeds detect this bug.
     let faults = "one-way,isolate,power-loss-all";

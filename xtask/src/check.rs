@@ -1,10 +1,12 @@
 //! `check`: its steps, their selection and their results.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 
+use crate::needs::Ignored;
 use crate::{gate, needs, packages, run, rust_tests, tidy};
 
 /// The steps, fast ones first.
@@ -19,10 +21,11 @@ pub(crate) enum Step {
     Doc,
     Deny,
     Advisories,
+    Soak,
 }
 
 impl Step {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Fmt,
         Self::Tidy,
         Self::Clippy,
@@ -32,6 +35,7 @@ impl Step {
         Self::Doc,
         Self::Deny,
         Self::Advisories,
+        Self::Soak,
     ];
 
     fn name(self) -> &'static str {
@@ -45,6 +49,7 @@ impl Step {
             Self::Doc => "doc",
             Self::Deny => "deny",
             Self::Advisories => "advisories",
+            Self::Soak => "soak",
         }
     }
 
@@ -69,6 +74,7 @@ impl Step {
             Self::Tidy => tidy::run(root)?,
             Self::Clippy => clippy(root, &["--locked", "--", "-D", "warnings"])?,
             Self::Test => return test(root),
+            Self::Soak => return soak(root),
             // The same arguments as the test build, so that nothing is compiled again.
             Self::Sim => {
                 run::cargo(root, &tested(&["test"], &["--no-run"]), &[])?
@@ -108,19 +114,29 @@ pub(crate) fn clippy(root: &Path, options: &[&str]) -> Result<bool> {
     Ok(on(&["--all-targets"])? && on(rust_tests::EVERY_TEST)?)
 }
 
-/// Runs every test that this machine can run, and lists the others.
+/// Runs every test that this machine can run, except the slow ones, and lists the others.
 fn test(root: &Path) -> Result<Outcome> {
     needs::check_programs()?;
     let skipped = needs::unmet(root)?;
-    let passed = rust_tests::run(root, &skipped)?;
-    for test in &skipped {
+    Ok(list_skipped(rust_tests::run(root, &skipped)?, &skipped))
+}
+
+/// The same for the slow tests.
+fn soak(root: &Path) -> Result<Outcome> {
+    needs::check_programs()?;
+    let (tests, skipped) = needs::soaks(root)?;
+    Ok(list_skipped(rust_tests::run_only(root, &tests)?, &skipped))
+}
+
+fn list_skipped(passed: bool, skipped: &BTreeSet<Ignored>) -> Outcome {
+    for test in skipped {
         println!("SKIP {}: {}", test.name, test.reason);
     }
-    Ok(match (passed, skipped.len()) {
+    match (passed, skipped.len()) {
         (false, _) => Outcome::Failed,
         (true, 0) => Outcome::Passed,
         (true, count) => Outcome::PassedWithSkips(count),
-    })
+    }
 }
 
 /// The result of a step.
@@ -161,8 +177,8 @@ impl Selection {
     }
 
     fn steps(&self) -> impl Iterator<Item = Step> {
-        // Steps that need the network are off by default: they could fail for reasons outside the repository.
-        let default = |step: &Step| self.only.is_empty() && *step != Step::Advisories;
+        // Steps that need the network are off by default: they could fail for reasons outside the repository. So are the slow tests.
+        let default = |step: &Step| self.only.is_empty() && !matches!(step, Step::Advisories | Step::Soak);
         Step::ALL
             .into_iter()
             .filter(move |step| default(step) || self.only.contains(step))

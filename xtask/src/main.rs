@@ -38,9 +38,9 @@ Usage: cargo xtask <command>
           [--version VERSION] [--static]    target/dist), on Linux also a Debian package and an archive. --program takes one
                                             that is already built; --static links it with musl
 
-Steps of check, in order: fmt, tidy, clippy, test, sim, doctest, doc, deny (licences, pinned versions), advisories.
-advisories needs the network and cargo-deny, and runs only when named with --only.
-test runs `cargo test` and then all other tests. It skips those whose needs this machine does not meet, and lists them with the reason.
+Steps of check, in order: fmt, tidy, clippy, test, sim, doctest, doc, deny (licences, pinned versions), advisories, soak.
+The last two run only when named with --only: advisories needs the network and cargo-deny, and soak runs the slow tests.
+test runs `cargo test` and then all other tests. It skips the slow ones and those whose needs are not met, and lists them with the reason.
 
 Suites of gate (--only adds build where a suite needs it; .ci/run takes the same options, and installs the tools first):
 {}

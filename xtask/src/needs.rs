@@ -1,7 +1,9 @@
 //! Tests that need more than Rust: which there are, and which of them this machine can run.
 //!
 //! Such a test has `#[ignore = "needs …"]` with a text of [`NEEDS`], and fails if it runs without its need. So plain `cargo test` counts
-//! it as ignored, and the step `test` runs it where it can. A test that is ignored for another reason, such as a soak, is always skipped.
+//! it as ignored, and the step `test` runs it where it can. A test that is ignored for another reason is skipped there.
+//!
+//! The reason of a slow test begins with "a soak", and may go on with ": " and a need. The step `soak` runs those.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -19,6 +21,7 @@ enum Probe {
     Listen(&'static str),
 }
 
+const SOAK: &str = "a soak";
 pub(crate) const BALANCERS: &str = "needs nginx and haproxy";
 pub(crate) const PROMTOOL: &str = "needs promtool";
 pub(crate) const SEAWEED: &str = "needs SeaweedFS";
@@ -98,6 +101,14 @@ pub(crate) struct Ignored {
     pub(crate) reason: String,
 }
 
+impl Ignored {
+    /// What a test needs, if it names a need.
+    fn need(&self) -> Option<&str> {
+        let rest = self.reason.strip_prefix(SOAK).unwrap_or(&self.reason);
+        Some(rest.trim_start_matches(": ")).filter(|rest| rest.starts_with("needs"))
+    }
+}
+
 /// Whether `reason` is a need that this machine meets.
 pub(crate) fn is_met(root: &Path, reason: &str) -> bool {
     match NEEDS.iter().find(|(need, _)| *need == reason) {
@@ -118,6 +129,13 @@ pub(crate) fn unmet(root: &Path) -> Result<BTreeSet<Ignored>> {
     let mut tests = ignored_below(root)?;
     tests.retain(|test| !is_met(root, &test.reason));
     Ok(tests)
+}
+
+/// The slow tests that can run on this machine, and those that cannot.
+pub(crate) fn soaks(root: &Path) -> Result<(BTreeSet<Ignored>, BTreeSet<Ignored>)> {
+    let tests = ignored_below(root)?.into_iter();
+    let slow = tests.filter(|test| test.reason.starts_with(SOAK));
+    Ok(slow.partition(|test| test.need().is_none_or(|need| is_met(root, need))))
 }
 
 /// Reads the sources, since test programs do not list the reasons. Does not ask git: the tests also run in an unpacked archive.
@@ -194,13 +212,31 @@ mod tests {
         assert!(!is_met(Path::new("."), "a soak"));
     }
 
+    #[test]
+    fn need_follows_the_mark_of_a_soak() {
+        for (reason, need) in [
+            ("needs root", Some("needs root")),
+            ("a soak: needs root", Some("needs root")),
+            ("a soak: writes 200 MB", None),
+            ("a soak", None),
+        ] {
+            let test = Ignored {
+                name: String::new(),
+                reason: reason.to_owned(),
+            };
+            assert_eq!(test.need(), need);
+        }
+    }
+
     /// A misspelt need would skip its test on every machine.
     #[test]
     fn ignored_tests_of_the_repository_have_a_reason_and_each_need_a_probe() {
-        for Ignored { name, reason } in ignored_below(&crate::root().unwrap()).unwrap() {
+        for test in ignored_below(&crate::root().unwrap()).unwrap() {
+            let Ignored { name, reason } = &test;
             assert!(!reason.is_empty(), "{name} is ignored without a reason");
             assert!(
-                !reason.starts_with("needs") || NEEDS.iter().any(|(need, _)| *need == reason),
+                test.need()
+                    .is_none_or(|need| NEEDS.iter().any(|(known, _)| *known == need)),
                 "{name} {reason}, which is not in NEEDS of {}",
                 file!()
             );

@@ -1,4 +1,4 @@
-//! The step `test`: first `cargo test`, as in the README, and then all other Rust tests.
+//! The step `test`: first `cargo test`, as in the README, and then all other Rust tests but the slow ones, which the step `soak` runs.
 //!
 //! Invariant: each test runs once, and both parts use one build. For that, `cargo test` gets `--all-features` here.
 
@@ -22,18 +22,11 @@ pub(crate) fn builds() -> [Vec<&'static str>; 2] {
 
 /// Runs all tests but the skipped ones. Returns whether they passed.
 pub(crate) fn run(root: &Path, skipped: &BTreeSet<Ignored>) -> Result<bool> {
-    for build in builds() {
-        if !run::cargo(root, &build, &[])? {
-            return Ok(false);
-        }
+    if !build(root)? {
+        return Ok(false);
     }
-    // Some tests start the program. Without its path cargo would build it once more, with fewer features.
-    let program = run::program(root, "clinch");
-    let test = |command: &[&str]| {
-        let mut args = [command, &["--no-fail-fast", "--", "--include-ignored"]].concat();
-        args.extend(skipped.iter().flat_map(|test| ["--skip", &test.name]));
-        run::cargo(root, &args, &[("TESTED_PROGRAM", &program)])
-    };
+    let filters: Vec<&str> = skipped.iter().flat_map(|test| ["--skip", &test.name]).collect();
+    let test = |command: &[&str]| run_filtered(root, command, &filters);
     if !run::has_cargo(root, "nextest") {
         // Cargo alone cannot leave out a test program, so one call runs both parts.
         return test(&tested(&["test"], EVERY_TEST));
@@ -41,6 +34,32 @@ pub(crate) fn run(root: &Path, skipped: &BTreeSet<Ignored>) -> Result<bool> {
     let others = format!("not ({})", default_tests(&run::metadata(root)?).join(" | "));
     let passed = test(&["test", "--all-features", "--locked"])?;
     Ok(test(&tested(&["nextest", "run", "-E", &others], EVERY_TEST))? && passed)
+}
+
+/// Runs only these tests. Returns whether they passed.
+pub(crate) fn run_only(root: &Path, tests: &BTreeSet<Ignored>) -> Result<bool> {
+    let names: Vec<&str> = tests.iter().map(|test| test.name.as_str()).collect();
+    let command: &[&str] = if run::has_cargo(root, "nextest") {
+        &["nextest", "run"]
+    } else {
+        &["test"]
+    };
+    Ok(build(root)? && run_filtered(root, &tested(command, EVERY_TEST), &names)?)
+}
+
+fn build(root: &Path) -> Result<bool> {
+    for build in builds() {
+        if !run::cargo(root, &build, &[])? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+fn run_filtered(root: &Path, command: &[&str], filters: &[&str]) -> Result<bool> {
+    let args = [command, &["--no-fail-fast", "--", "--include-ignored"], filters].concat();
+    // Some tests start the program. Without its path cargo would build it once more, with fewer features.
+    run::cargo(root, &args, &[("TESTED_PROGRAM", &run::program(root, "clinch"))])
 }
 
 /// A filter of nextest for each test program that `cargo test` runs.

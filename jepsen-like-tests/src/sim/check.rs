@@ -25,9 +25,9 @@ use super::summary::Summary;
 /// Number of parts in which the planted bugs are tried.
 const PARTS: usize = 4;
 /// Number of planted bugs that are tried if no part is named.
-const SAMPLE: usize = 4;
+const SAMPLE: usize = 2;
 
-/// Run repeated seeds, new seeds, the seeds of the corpus that name their faults, and four planted bugs
+/// Run repeated seeds, new seeds, the seeds of the corpus that name their faults, and two planted bugs
 #[derive(Debug, Clone, Args)]
 pub struct CheckArgs {
     /// First of the new seeds; default: from a hash of the sources
@@ -37,7 +37,7 @@ pub struct CheckArgs {
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=PARTS as u64))]
     part: Option<u64>,
     /// Number of new seeds
-    #[arg(long, default_value_t = 16)]
+    #[arg(long, default_value_t = 6)]
     seeds: u64,
     /// Number of these seeds that are run twice, and must have equal traces
     #[arg(long, default_value_t = 1)]
@@ -197,7 +197,7 @@ mod tests {
             required,
             (1..=PARTS as u64).flat_map(|part| names(0, Some(part))).collect()
         );
-        assert_eq!(required, (0..300).flat_map(|seed| names(seed, None)).collect());
+        assert_eq!(required, (0..600).flat_map(|seed| names(seed, None)).collect());
         assert_eq!(names(7, None).len(), SAMPLE);
     }
 }

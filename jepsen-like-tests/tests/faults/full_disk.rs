@@ -131,7 +131,7 @@ async fn g1_full_disk_is_reported_and_loses_no_acknowledged_write() -> anyhow::R
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs permission to mount a tmpfs"]
+#[ignore = "a soak: needs permission to mount a tmpfs"]
 async fn g1_g10_the_others_take_over_from_a_node_whose_disk_is_full() -> anyhow::Result<()> {
     let _alone = ONE_AT_A_TIME.lock().await;
     let disk = SmallDisk::new(DISK_MIB)?;

@@ -44,6 +44,7 @@ const CONNECT: &str =
     "gateway/counter/connect?rvt-namespace=default&rvt-method=getOrCreate&rvt-runner=default&rvt-key=crowd";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a soak"]
 async fn a_node_full_of_sockets_tells_everybody_everything_and_lets_the_bad_go() -> anyhow::Result<()> {
     let _alone = ONE_AT_A_TIME.lock().await;
     let limit = usize::try_from(number("CLINCH_SOCKETS", SHARE))?;

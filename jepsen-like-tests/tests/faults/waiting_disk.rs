@@ -109,6 +109,7 @@ async fn g10_a_disk_that_hangs_during_a_wake_keeps_no_shard() -> anyhow::Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a soak"]
 async fn sleeping_actors_on_a_slow_disk_wake_side_by_side() -> anyhow::Result<()> {
     let (_alone, tools) = (ONE_AT_A_TIME.lock().await, tempfile::tempdir()?);
     let (bed, dir) = start(tools.path(), 1).await?;

@@ -326,6 +326,7 @@ fn g2_a_clone_does_not_start_beside_its_original_and_ends_one_that_was_paused() 
 }
 
 #[test]
+#[ignore = "a soak"]
 fn g1_damage_on_several_nodes_heals_and_costs_no_state_store() {
     let mut cluster = Cluster::start("redb");
     for round in [PARTS + 1, PARTS + 2] {

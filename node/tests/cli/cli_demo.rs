@@ -49,6 +49,7 @@ fn nothing_acknowledged_is_lost_when_all_nodes_are_killed_at_once() {
 }
 
 #[test]
+#[ignore = "a soak"]
 fn nothing_acknowledged_is_lost_while_nodes_join_leave_and_lose_their_disks() {
     let load = ["--increments", "2000", "--actors", "50", "--kills", "0"];
     let (code, result, said) = demo(&[&load[..], &["--changes", "1"]].concat());

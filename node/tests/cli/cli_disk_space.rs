@@ -72,7 +72,7 @@ fn start_on_a_disk(nodes: &Nodes, engine: &str, size: u32, prepare: &str) -> (Ru
 }
 
 #[test]
-#[ignore = "needs permission to mount a tmpfs"]
+#[ignore = "a soak: needs permission to mount a tmpfs"]
 fn full_disk_refuses_new_data_and_recovers_after_a_deletion() {
     for engine in ["sled", "redb"] {
         let nodes = Nodes::new();
@@ -108,7 +108,7 @@ fn full_disk_refuses_new_data_and_recovers_after_a_deletion() {
 }
 
 #[test]
-#[ignore = "needs permission to mount a tmpfs"]
+#[ignore = "a soak: needs permission to mount a tmpfs"]
 fn full_disk_with_small_values_can_be_emptied_and_filled_again_and_again() {
     let nodes = Nodes::new();
     let (_node, _) = start_on_a_small_disk(&nodes, "sled");

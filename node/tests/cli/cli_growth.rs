@@ -105,6 +105,7 @@ async fn talk(client: Cluster, is_over: Arc<AtomicBool>) -> u64 {
 }
 
 #[test]
+#[ignore = "a soak"]
 fn a_node_of_the_first_release_becomes_three_and_five_and_three_again_under_load() {
     let dir = tempfile::tempdir().unwrap();
     let machines = Machines::prepare(dir.path());

@@ -98,6 +98,7 @@ async fn g1_a_backup_that_is_written_over_the_files_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a soak"]
 async fn g1_g10_the_last_disk_wins_against_two_empty_ones_and_every_command_leads_to_its_recovery() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = three_nodes(dir.path()).await;

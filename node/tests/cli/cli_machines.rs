@@ -73,6 +73,7 @@ fn the_commands_of_the_guide_grow_drain_and_repair_a_cluster() {
 }
 
 #[test]
+#[ignore = "a soak"]
 fn with_one_replica_three_nodes_shrink_to_one_and_grow_again() {
     let dir = tempfile::tempdir().unwrap();
     let machines = Machines::prepare(dir.path());
@@ -104,6 +105,7 @@ fn with_one_replica_three_nodes_shrink_to_one_and_grow_again() {
 }
 
 #[test]
+#[ignore = "a soak"]
 fn a_cluster_is_recovered_from_the_only_disk_that_is_left() {
     let dir = tempfile::tempdir().unwrap();
     let machines = Machines::prepare(dir.path());

@@ -70,6 +70,7 @@ async fn a_node_with_a_certificate_of_another_authority_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "a soak"]
 async fn a_node_with_the_data_of_another_cluster_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let other = LocalCluster::start(LocalOptions {

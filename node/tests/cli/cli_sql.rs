@@ -172,6 +172,7 @@ fn sql_export_of_a_busy_actor_is_a_sound_database() {
 }
 
 #[test]
+#[ignore = "a soak"]
 fn sql_query_without_an_end_holds_up_neither_other_actors_nor_the_stop() {
     let (dir, port) = (tempfile::tempdir().unwrap(), free_base(1));
     let gateway = format!("http://127.0.0.1:{port}");

@@ -158,6 +158,7 @@ fn faults_pass_the_bank_and_catch_a_payment_that_is_repeated_without_its_key() {
 }
 
 #[test]
+#[ignore = "a soak"]
 fn faults_pass_a_new_project_but_not_a_load_that_does_little_or_nothing() {
     let run = |load, minutes| faults("cli/src/new/faults", load, &["--minutes", minutes]);
     let (code, report, _) = run("sh load.sh", "0.1");

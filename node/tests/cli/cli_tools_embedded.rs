@@ -14,6 +14,7 @@ fn app() -> String {
 }
 
 #[test]
+#[ignore = "a soak"]
 fn faults_pass_a_deploy_with_only_own_routes_and_catch_an_item_that_is_added_twice() {
     let app = app();
     let run = |load: &str, more: &[&str]| {

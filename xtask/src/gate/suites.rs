@@ -175,7 +175,7 @@ pub(super) static SUITES: [Suite; 20] = [
     },
     Suite {
         name: "sim",
-        about: "the simulator: seeds from a hash of the sources, a part of the corpus, four planted bugs",
+        about: "the simulator: seeds from a hash of the sources, a part of the corpus, two planted bugs",
         lane: Lane::Idle,
         uses_build: true,
         run: simulator,

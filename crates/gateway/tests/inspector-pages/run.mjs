@@ -2,7 +2,7 @@
 //   node run.mjs [--slow] [WORD]       only cases with WORD in their names; --slow runs those of the soak in place of the others
 // PROGRAM names the program (default: the debug build), CHROMIUM the browser (/usr/bin/chromium), PORT the first port (16560), PAGES the
 // folder of the pages' files, and SHOTS a folder for screenshots. `overview.png` there is the picture of the README, docs/guide/inspector.png:
-// make it on an idle machine, with an optimised program and LOAD_SECONDS=29.
+// make it on an idle machine, with --slow, an optimised program and LOAD_SECONDS=29.
 // The last line is `N passed, N failed`; the exit status is 0 only without failures.
 import { rmSync } from "node:fs";
 import actors from "./cases/actors.mjs";
@@ -10,7 +10,7 @@ import code from "./cases/code.mjs";
 import origins from "./cases/origins.mjs";
 import failedWork from "./cases/failed.mjs";
 import finding from "./cases/finding.mjs";
-import overview from "./cases/overview.mjs";
+import overview, { slowOverview } from "./cases/overview.mjs";
 import slow from "./cases/slow.mjs";
 import tokens from "./cases/tokens.mjs";
 import typescript from "./cases/typescript.mjs";
@@ -21,7 +21,7 @@ import { stopSharedRunner } from "./lib/runner.mjs";
 
 const isSlow = process.argv[2] === "--slow";
 const only = process.argv[isSlow ? 3 : 2] ?? "";
-const cases = isSlow ? { ...finding, ...typescript, ...slow } : { ...code, ...actors, ...failedWork, ...tokens, ...origins, ...views, ...overview };
+const cases = isSlow ? { ...finding, ...typescript, ...slow, ...slowOverview } : { ...code, ...actors, ...failedWork, ...tokens, ...origins, ...views, ...overview };
 const stop = await guardedNode();
 let passed = 0;
 let failed = 0;

@@ -108,9 +108,17 @@ const SOAK = [
 	/^guides › the (quick start|README|types|Worker)/,
 	/^(moves|find|inspect|trouble|upgrades) › .*(of|of RivetKit|on|plain) 2\.\d/,
 	/^upgrades › (they go from|state, schedule|an actor survives another size)/,
-	/^erasing › by the SQLite of the node/,
+	/^erasing › by the SQLite of/,
 	/^parts › schedules that become due during saves/,
 	/^(engine|worker) › .*(kill|split|endless)/,
+	/^bank › each payment is made once while clinch faults/,
+	/^page-patches › an insert logs little/,
+	/^dev › an actor starts again when the node/,
+	/^replacing › running actors are spread/,
+	/^regions › a copy that takes over/,
+	/^moves › an upgrade under load/,
+	/^kills › a database is whole/,
+	/^images › pending work is listed/,
 ];
 const isLeftOut = (name) => !opt.all && !opt.filter && SOAK.some((pattern) => pattern.test(name));
 

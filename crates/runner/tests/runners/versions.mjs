@@ -45,7 +45,7 @@ const V2_0 = {
 
 export const RUNNERS = [
 	{ name: "3.0.0 durable", ...V3_0, isDurable: true, isWhole: true, inGate: true },
-	{ name: "3.0.0 plain", ...V3_0, inGate: true },
+	{ name: "3.0.0 plain", ...V3_0 },
 	{ name: "2.3.19 durable", ...V2_3, isDurable: true },
 	{ name: "2.3.19 plain", ...V2_3 },
 	{ name: "2.3.19 serverless", ...V2_3, isDurable: true, isServerless: true, inGate: true },
@@ -57,7 +57,7 @@ export const RUNNERS = [
 	{ name: "2.2.1 serverless", ...V2_2, isServerless: true, isOld: true },
 	// Its client has no `getParams`.
 	{ name: "2.1.5", ...V2_2, rivetkit: "2.1.5", impossible: [...V2_2.impossible, "getParams is asked again"] },
-	{ name: "2.0.33", ...V2_0, inGate: true },
+	{ name: "2.0.33", ...V2_0 },
 ];
 
 /** Without --all, runners that are not `isWhole` get these cases: some for each kind of message between a runner and its node. */

@@ -150,7 +150,7 @@ fn cuts_of_a_split(reader: &Reader, backup: &Running) -> [Value; 2] {
 }
 
 #[test]
-#[ignore = "needs dpkg-dev, fakeroot, `ip` and permission to create network namespaces"]
+#[ignore = "a soak: needs dpkg-dev, fakeroot, `ip` and permission to create network namespaces"]
 fn backup_of_three_hosts_during_a_split_is_restored_into_five() {
     let dir = tempfile::tempdir().unwrap();
     let reader = reader(dir.path(), 5);

@@ -27,6 +27,7 @@ fn lobby() -> Target {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a soak"]
 async fn a_connection_tells_how_it_is() {
     let mut cluster = TestCluster::start(3, registry()).await;
     cluster.settled().await;

@@ -158,6 +158,7 @@ async fn a_node_that_dies_while_it_is_drained_can_be_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a soak"]
 async fn shards_with_five_replicas_survive_one_loss_after_another() {
     let mut cluster = TestCluster::prepare(5, Registry::new().actor::<Counter>());
     for config in &mut cluster.configs {

@@ -156,6 +156,7 @@ async fn g1_the_actors_of_both_regions_live_on_in_the_first_one() {
 
 /// The first region knows where each key belongs. The other one does without it.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a soak"]
 async fn g1_the_actors_of_both_regions_live_on_without_the_first_one() {
     live_on(0, 1).await;
 }

@@ -203,6 +203,7 @@ async fn interrupt_deletion(world: &mut World, path: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a soak"]
 async fn the_list_of_a_lost_region_is_exact_and_after_its_deletion_it_takes_over_in_turn() {
     let mut world = World::start(3, Registry::new().actor::<Item>()).await;
     world.add_us().await;

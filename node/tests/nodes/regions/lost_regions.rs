@@ -136,6 +136,7 @@ async fn g1_a_promotion_is_refused_while_the_cluster_can_see_that_it_loses_data(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a soak"]
 async fn g2_after_the_first_region_is_given_up_each_key_has_one_actor_and_the_cluster_grows_again() {
     // Node 3 is in `asia`. Node 4 has no shards at first.
     let mut world = World::start(4, counters()).await;

@@ -22,6 +22,32 @@ export default {
 		});
 	},
 
+	async "moves, a split and the last backup are shown"(browser) {
+		const page = await open(browser, "#/cluster");
+		await page.sees("Cluster pages");
+		// A real move or split of so few actors ends between two updates. So the response is changed on its way.
+		await page.page.route("**/cluster/overview", async (route) => {
+			const overview = await (await route.fetch()).json();
+			const { cluster } = overview;
+			cluster.nodes.push({ ...cluster.nodes[0], id: 2 });
+			cluster.regions[0].nodes.push(2);
+			overview.nodes.push({ ...overview.nodes[0], id: 2 });
+			Object.assign(cluster.shards[0], { voters: [1], replicas: [2] });
+			await route.fulfill({ json: { ...overview, cluster: { ...cluster, split: { from: 1, to: 2 }, backup: { at: overview.at - 3 * 3_600_000 } } } });
+		});
+		await page.page.getByRole("link", { name: "Overview" }).click();
+		await page.sees("Shard 0 moves: node 1 → 2");
+		await page.sees("Shard 1 splits: half → shard 2");
+		await page.page.getByRole("img", { name: "Shard 0: being copied to this node" }).waitFor();
+		await total(page, "Last backup").getByText("3 h ago").waitFor();
+		await page.page.getByRole("button", { name: "Pause" }).click();
+		await page.isSound("moves");
+		await page.page.unrouteAll({ behavior: "ignoreErrors" });
+		await page.close();
+	},
+};
+
+export const slowOverview = {
 	async "the overview shows a cluster under load, and a killed node as missing"(browser) {
 		await withCluster("three", ["--shards", "9"], async (at, pids) => {
 			await populate(at);
@@ -107,29 +133,5 @@ export default {
 			await us("Facts");
 			await page.close();
 		});
-	},
-
-	async "moves, a split and the last backup are shown"(browser) {
-		const page = await open(browser, "#/cluster");
-		await page.sees("Cluster pages");
-		// A real move or split of so few actors ends between two updates. So the response is changed on its way.
-		await page.page.route("**/cluster/overview", async (route) => {
-			const overview = await (await route.fetch()).json();
-			const { cluster } = overview;
-			cluster.nodes.push({ ...cluster.nodes[0], id: 2 });
-			cluster.regions[0].nodes.push(2);
-			overview.nodes.push({ ...overview.nodes[0], id: 2 });
-			Object.assign(cluster.shards[0], { voters: [1], replicas: [2] });
-			await route.fulfill({ json: { ...overview, cluster: { ...cluster, split: { from: 1, to: 2 }, backup: { at: overview.at - 3 * 3_600_000 } } } });
-		});
-		await page.page.getByRole("link", { name: "Overview" }).click();
-		await page.sees("Shard 0 moves: node 1 → 2");
-		await page.sees("Shard 1 splits: half → shard 2");
-		await page.page.getByRole("img", { name: "Shard 0: being copied to this node" }).waitFor();
-		await total(page, "Last backup").getByText("3 h ago").waitFor();
-		await page.page.getByRole("button", { name: "Pause" }).click();
-		await page.isSound("moves");
-		await page.page.unrouteAll({ behavior: "ignoreErrors" });
-		await page.close();
 	},
 };
