@@ -361,9 +361,12 @@ fn checks(job: &Job<'_>) -> Result<Tally> {
     counted(job, CHECKS_MAX, &mut check, tally::check_steps)
 }
 
+/// The npm packages stay in the target folder: deleting their gigabytes can take minutes.
 fn runners(job: &Job<'_>) -> Result<Tally> {
     let mut script = script(job, "runners");
     script.args(["--clinch", &program(job, "clinch"), "--port", &port(job, 2000)]);
+    let packages = run::target(&job.session.root).join("runner-packages");
+    script.arg("--packages").arg(packages);
     counted(job, NPM_MAX, &mut script, tally::script)
 }
 
