@@ -42,4 +42,9 @@ jobs:
           node-version: 26
       - uses: mamba-org/setup-micromamba@v2
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component rustfmt,clippy
+      - name: Install nextest and allow user namespaces, for the slow tests of hosts and of full disks
+        if: matrix.part == 'tests'
+        run: |
+          cargo install --locked cargo-nextest --version 0.9.143
+          sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/soak ${{ matrix.part }}
